@@ -36,6 +36,9 @@ INTRODUCED: dict[str, int] = {
     "board.signatures": 15,
     "protocols.blackboard.messages.Signature": 15,
     "board.ask-signatures": 15,
+    "board.short-digest": 15,
+    "board.bucket-sums": 15,
+    "board.buckets": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

@@ -111,6 +111,7 @@ def make_machines(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
         partitions.is_leader, partial(_credential_of, gossip), gossip.overlay, version,
+        partial(_is_outbound_only, gossip, keyring.peer),
     )  # fmt: skip
     clock = MajorityClock(
         keyring.peer, boot, partitions.timekeepers, gossip.is_alive, gossip.overlay
@@ -147,6 +148,10 @@ def make_machines(
         EventSearch(),
         clock,
     )
+
+
+def _is_outbound_only(gossip: Gossip, peer: bytes) -> bool:
+    return bool(gossip.relays_of(peer))
 
 
 def _credential_of(gossip: Gossip, peer: bytes) -> bytes | None:

@@ -7,8 +7,9 @@
 
 All of that is stored in `rows`, which `write_behind` moves to disk. The other parts are:
 
-- `anti_entropy` fetches the ops that this peer lacks, and `repair` fixes the differences that
-  version vectors cannot show.
+- `pushes` sends new ops to the members, in a large mesh over a tree.
+- `anti_entropy` fetches the ops that this peer lacks, `short_digests` finds them in a large mesh,
+  and `repair` fixes the differences that version vectors cannot show.
 - `garbage_collection` drops the tombstones that every member has, as `proposals` show.
 - `change_feed` tells readers what has changed.
 - `receipts` make a write count once although it was tried at several peers, `resets` keep a deleted
@@ -40,6 +41,7 @@ from protocols.blackboard.log.partial_groups import Group, partial_group
 from protocols.blackboard.log.segments import Segment
 from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
+    FANOUT,
     AskBatches,
     AskDelta,
     AskDigest,
@@ -51,6 +53,8 @@ from protocols.blackboard.messages import (
     AskStatement,
     AskWriters,
     BoardDigest,
+    BucketsShown,
+    BucketSums,
     Delta,
     DigestShown,
     ForkShown,
@@ -59,6 +63,7 @@ from protocols.blackboard.messages import (
     Own,
     ProposalShown,
     Push,
+    ShortDigest,
     SignaturesShown,
     Sketch,
     Stored,
@@ -79,8 +84,10 @@ from protocols.blackboard.sync.proposals import Proposals
 from protocols.blackboard.sync.repair import Repair
 from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.sync.short_digests import ShortDigests
 from protocols.blackboard.sync.statement_exchange import StatementExchange
 from protocols.blackboard.sync.statements import Statements
+from protocols.blackboard.sync.vector_tree import bucket_of
 from protocols.blackboard.values.attempts import REMOVING
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.policies import CompileSchema, Policies, Policy
@@ -134,18 +141,19 @@ class Blackboard:
         is_unaware: Callable[[Now], bool] = lambda _: False,
         is_sole_voter: Callable[[], bool] = lambda: False,
         lags: Lags | None = None,
-        is_neighbour: Callable[[bytes], bool] = lambda _: True,
+        is_direct: Callable[[bytes], bool] = lambda _: True,
         is_leader: Callable[[], bool] = lambda: False,
         credential_of: Callable[[bytes], bytes | None] = lambda _: None,
         overlay: Overlay | None = None,
         version: ActiveVersion | None = None,
+        is_outbound_only: Callable[[], bool] = lambda: False,
     ) -> None:
         """Build the parts of the blackboard for the peer with this keyring and credential chain.
 
         `compile_schema` compiles the JSON Schemas of policies; see `policies.CompileSchema`.
         Without a `disk`, the whole blackboard stays in memory and in the journal. `disk_epoch`
         changes whenever the journal may have lost writes, or is 0 if that is unknown. `is_unaware`
-        and `is_neighbour` come from `Gossip`, and `is_sole_voter` and `is_leader` from
+        and `is_direct` come from `Gossip`, and `is_sole_voter` and `is_leader` from
         `Partitions`. `credential_of` gives the credential in a member's record. Without an
         `overlay` all members are neighbours, and without a `version` the newest one is active.
         """
@@ -155,9 +163,9 @@ class Blackboard:
         self._outbox = outbox = Outbox()
         self._members = members = dict[bytes, None]()
         """The live members, in the order in which they came up. The parts share this dict."""
-        overlay = Everybody(members) if overlay is None else overlay
+        self._overlay = overlay = Everybody(members) if overlay is None else overlay
         version = ActiveVersion(NEWEST_VERSION) if version is None else version
-        self._clock = clock = SharedClock()
+        self._clock = clock = SharedClock(members, overlay)
         self._writers = writers = Writers(keyring, credential, trust, members, outbox)
         self.replica = Replica(Rights(writers.roles_of))
         self._store = store = Store(self.replica)
@@ -167,7 +175,7 @@ class Blackboard:
         self._remote_writes = remote_writes = RemoteWrites(keyring, store, quota, writers, outbox)
         self._anti_entropy = anti_entropy = AntiEntropy(
             parameters, rng, store, remote_writes, writers, clock, members, outbox, lags,
-            is_neighbour,
+            is_direct, overlay,
         )  # fmt: skip
         self._roster = roster = Roster(
             self._me, parameters, writers, trust, members, version, outbox
@@ -189,16 +197,22 @@ class Blackboard:
             self._statements, outbox,
         )  # fmt: skip
         self.freshness = Freshness(
-            store, anti_entropy, self._repair, remote_writes.refused, outbox, is_unaware,
-            is_sole_voter,
+            self._me, store, anti_entropy, self._repair, remote_writes.refused, outbox, is_unaware,
+            is_sole_voter, overlay,
         )  # fmt: skip
-        self.catch_up = CatchUp(self._me, store, anti_entropy, outbox, self.freshness)
+        self.pushes = Pushes(rng, members, outbox, is_leader, overlay, is_outbound_only)
+        self._short_digests = ShortDigests(
+            parameters, rng, store, writers, anti_entropy, clock, overlay, outbox,
+            self.pushes.is_busy,
+        )  # fmt: skip
+        self.catch_up = CatchUp(
+            self._me, store, anti_entropy, outbox, self.freshness, self._short_digests, overlay
+        )
         self.removed = store.removed
         place = rng.randbytes(8)
         self.replica.salt = int.from_bytes(place) >> 2
         self._feed = ChangeFeed(store, place)
         self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up, self.freshness)
-        self.pushes = Pushes(rng, members, outbox, is_leader)
         self._restart = RestartCheck(parameters, members, overlay, version, outbox, disk_epoch != 0)
         self._local_writes = LocalWrites(
             keyring, parameters, rng, store, quota, policies, members, outbox, disk_epoch,
@@ -252,6 +266,8 @@ class Blackboard:
                 with self.replica.rows:
                     self._local_writes.write(command, self._clock.shared(now))
                 self._anti_entropy.compare_soon(now.monotonic_ns)
+                if self._short_digests.due is not None:
+                    self._short_digests.copy_changed(now.monotonic_ns)
                 if any(edit.action in REMOVING for edit in command.edits):
                     self.pushes.copy_used(now.monotonic_ns)  # A delete needs the latest ops.
                 if self._local_writes.open is not None and self._outbox.is_empty:
@@ -276,12 +292,14 @@ class Blackboard:
                 self.freshness.member_up(command.peer, now)
             case NeighboursChanged():
                 self._local_writes.neighbours_changed(command.added)
+                self._greet(command.added, now)
             case JoinBegun():
                 self.freshness.start(command, now)
             case ContactResumed():
                 self.freshness.begin(RESUMED, now)
             case MemberSuspected():
                 self.freshness.member_silent(command.peer)
+                self.pushes.member_silent(command.peer)
             case DrainsKnown():
                 self._roster.drained(peer for peer, _ in command.boots)
                 for peer, _ in command.boots:
@@ -310,12 +328,20 @@ class Blackboard:
             return
         self._writers.member_up(peer, self._credential_of(peer))
         self._members[peer] = None
-        self._remote_writes.show_forks(peer)
         self._roster.member_up(peer, now)
         self._proposals.member_up()
         self._exchange.member_up(peer, now)
         self._local_writes.member_up(peer)
-        self._anti_entropy.member_up(peer, now)
+
+    def _greet(self, added: tuple[bytes, ...], now: Now) -> None:
+        """Show new neighbours the evidence of forks, and compare version vectors with them."""
+        added = tuple(peer for peer in added if peer in self._members)
+        for peer in added:
+            self._remote_writes.show_forks(peer)
+        self._anti_entropy.neighbours_changed(added, now)
+        if self._overlay.forwards:
+            self._short_digests.neighbours_changed(added, now)
+        self.freshness.neighbours_changed(now)
 
     def _member_down(self, peer: bytes, now: Now, has_left: bool) -> None:
         self._members.pop(peer, None)
@@ -347,7 +373,10 @@ class Blackboard:
             case Push():
                 is_reconciled = message.is_reconciled
                 is_trusted = is_reconciled and self._repair.takes_by_hash(link)
-                kept = self._remote_writes.take(link, message.parts, at, is_reconciled, is_trusted)
+                is_news = self._overlay.forwards and not is_reconciled
+                kept = self._remote_writes.take(
+                    link, message.parts, at, is_reconciled, is_trusted, is_news
+                )
                 if message.is_ack_wanted:
                     self._remote_writes.acknowledge(link, kept)
                 self._anti_entropy.compare_soon(at)
@@ -358,6 +387,12 @@ class Blackboard:
                 self._local_writes.stored(message.generation, message.last)
             case BoardDigest():
                 self._take_digest(link, message, now)
+            case ShortDigest():
+                self._take_short_digest(link, message, now)
+            case BucketSums():
+                self._short_digests.take_sums(link, message)
+            case BucketsShown():
+                self._short_digests.take_buckets(link, message, now, not self._repair.is_resetting)
             case AskDigest():
                 self.freshness.answer(link, message, now)
             case DigestShown():
@@ -368,7 +403,7 @@ class Blackboard:
             case Delta():
                 is_trusted = self._repair.is_reset_to(link)
                 session = self._anti_entropy.take_delta(link, message, now, is_trusted)
-                if is_trusted and session is not None:
+                if is_trusted and session is not None and not session.is_partial:
                     self._repair.compare_for_reset(link, session.left_out, now)
             case WritersShown():
                 self._writers.take(link, message, now.wall_ns)
@@ -403,9 +438,6 @@ class Blackboard:
             case AskOps():
                 self._repair.answer_ops(link, message)
         self._local_writes.avoid_used_numbers(now)
-        for writer in self._remote_writes.take_new_forks():
-            for peer in self._members:
-                self._outbox.send(peer, self._remote_writes.forks[writer])
         return self._finish_input(now)
 
     def _take_digest(self, link: bytes, digest: BoardDigest, now: Now) -> None:
@@ -425,6 +457,12 @@ class Blackboard:
             if self._repair.check_digest(link, digest, now) and self._repair.is_reset_to(link):
                 self._anti_entropy.take_digest(link, digest, now, may_ask=True)
 
+    def _take_short_digest(self, link: bytes, digest: ShortDigest, now: Now) -> None:
+        own = (self._me, self._local_writes.generation)
+        differing = self._short_digests.take_digest(link, digest, now)
+        if bucket_of(own) // FANOUT not in differing and (state := self._store.chains.get(own)):
+            self._local_writes.covered(own[1], state.known.prefix)
+
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Run the timers that are due in all parts, and return their effects."""
         self._clock.step(now)  # The wall clock may have been set.
@@ -435,6 +473,7 @@ class Blackboard:
         self._anti_entropy.wake(now)
         self._proposals.wake(now.monotonic_ns)
         self._statements.wake(now.monotonic_ns)
+        self._short_digests.wake(now)
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
             self._local_writes.correct_surplus(self._clock.shared(now))
         with self.replica.rows:
@@ -449,6 +488,7 @@ class Blackboard:
             self._local_writes.deadline(),
             self.pushes.due,
             self._anti_entropy.deadline(),
+            self._short_digests.due,
             self._collector.deadline(),
             self._proposals.deadline(),
             self._repair.deadline(),
@@ -462,14 +502,20 @@ class Blackboard:
     def _finish_input(self, now: Now) -> tuple[Effect, ...]:
         """After any input, settle omissions, expire ops, report changes, and return effects."""
         store, replica = self._store, self.replica
-        promoted = [it for it in self._writers.take_promoted() if it in store.chains.generations]
+        promoted: list[bytes] = []
+        if learned := self._writers.promoted:
+            self._writers.promoted = {}
+            self._remote_writes.take_parked(learned, now.monotonic_ns)
+            promoted = [writer for writer in learned if writer in store.chains.generations]
+        if self._remote_writes.news or self._remote_writes.new_forks:
+            self._forward(now.monotonic_ns)
         for writer in promoted:
             store.reapply(writer)
         for (writer, generation), first, last in store.settle_omissions():
             self._outbox.persist(records.SpanPassed(writer, generation, first, last))
         self._collector.schedule(now.monotonic_ns)
         self._clock.step(now)
-        wall_ms = self._clock.shared(now).wall_ns // MILLISECOND_NS
+        wall_ms = now.wall_ns // MILLISECOND_NS + self._clock.ahead_ms
         ends_ms = store.expire(wall_ms)
         self._wake_at = None
         if ends_ms is not None:
@@ -493,6 +539,19 @@ class Blackboard:
         self.freshness.finish_input(now)
         effects = self._outbox.take()
         return effects + self._write_behind.end_step(effects, now)
+
+    def _forward(self, now: Instant) -> None:
+        """Pass on new evidence of forks to the neighbours, and new segments to the branches."""
+        remote_writes = self._remote_writes
+        forks, remote_writes.new_forks = remote_writes.new_forks, []
+        for shown in forks:
+            for peer in self._overlay.neighbours():
+                self._outbox.send(peer, shown)
+        news, remote_writes.news = remote_writes.news, {}
+        if news and self._overlay.forwards:
+            for link, parts in news.items():
+                self.pushes.forward(link, parts, now)
+            self._short_digests.copy_changed(now)
 
     # Questions.
 
@@ -726,4 +785,5 @@ class Blackboard:
         self._exchange.check()
         self._repair.check()
         self._local_writes.check()
+        self._short_digests.tree.check()
         self.pushes.check()

@@ -17,6 +17,8 @@ from protocols.wire import CountField, Message, PeerIdField, SignatureField
 
 WRITERS_PER_MESSAGE_LIMIT = 64
 LIVE_DIGEST_BYTES = 16
+FANOUT, SUM_BYTES = 16, 8
+"""How many groups of chains there are, and buckets in each, and the size of their checksums."""
 SALT_BYTES = 16
 FRONTIER_BODY_LIMIT = 1024 * 1024
 SKETCH_BYTES_LIMIT = 256 * 1024
@@ -29,6 +31,10 @@ SIGNATURES_PER_MESSAGE_LIMIT = 128
 
 LiveField = Annotated[bytes, msgspec.Meta(max_length=LIVE_DIGEST_BYTES)]
 SaltField = Annotated[bytes, msgspec.Meta(min_length=SALT_BYTES, max_length=SALT_BYTES)]
+SumsField = Annotated[
+    bytes, msgspec.Meta(min_length=FANOUT * SUM_BYTES, max_length=FANOUT * SUM_BYTES)
+]
+GroupField = Annotated[int, msgspec.Meta(ge=0, lt=FANOUT)]
 ChainsOfCredentials = Annotated[
     tuple[Annotated[bytes, msgspec.Meta(max_length=CHAIN_LIMIT)], ...],
     msgspec.Meta(max_length=WRITERS_PER_MESSAGE_LIMIT),
@@ -62,7 +68,7 @@ class AskWriters(Message, frozen=True, array_like=True, tag="board.ask-writers")
 
 
 class Push(Message, frozen=True, array_like=True, tag="board.push"):
-    """Carries the sender's new segments, or any writer's ops that repair found to be missing."""
+    """Carries new segments, which may be forwarded ones, or ops that repair found missing."""
 
     parts: Parts
     is_ack_wanted: bool = False
@@ -115,6 +121,37 @@ class BoardDigest(Message, frozen=True, array_like=True, tag="board.digest"):
     """The same checksum of the puts that expire from the span `ending_from` on (`expiries`)."""
     roles: LiveField = b""
     """A checksum of the roles of the writers in `vector` (`writers`)."""
+
+
+class ShortDigest(Message, frozen=True, array_like=True, tag="board.short-digest"):
+    """A `BoardDigest` that has checksums in place of the version vector (`short_digests`)."""
+
+    groups: SumsField
+    live: LiveField
+    ending_from: CountField
+    ending: LiveField
+    roles: LiveField
+    wall_ms: CountField
+    is_reply_wanted: bool = False
+    """Whether the sender wants the receiver's own `ShortDigest`, for its clock."""
+
+
+class BucketSums(Message, frozen=True, array_like=True, tag="board.bucket-sums"):
+    """Answers `ShortDigest` with the checksums of the buckets in each group that differs."""
+
+    groups: Annotated[tuple[tuple[GroupField, SumsField], ...], msgspec.Meta(max_length=FANOUT)]
+
+
+class BucketsShown(Message, frozen=True, array_like=True, tag="board.buckets"):
+    """The sender's version vector and floor within some buckets, each named by one byte.
+
+    As a reply, it lists only the chains in which the sender has more.
+    """
+
+    buckets: Annotated[bytes, msgspec.Meta(max_length=FANOUT**2)]
+    vector: Vector
+    floor: Vector
+    is_reply_wanted: bool
 
 
 class AskDigest(Message, frozen=True, array_like=True, tag="board.ask-digest"):
@@ -300,5 +337,5 @@ KINDS = (
     WritersShown, AskWriters, Push, Stored, AskOwn, Own, BoardDigest, AskDelta, Delta, ForkShown,
     FrontierShown, AskSketch, Sketch, AskHashes, Hashes, AskOps, AskDigest, DigestShown,
     AskStatement, ProposalShown, SignaturesShown, AskSignatures,
-    AskBatches,
+    AskBatches, ShortDigest, BucketSums, BucketsShown,
 )  # fmt: skip

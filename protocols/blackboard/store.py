@@ -102,6 +102,8 @@ class Store:
         self.live_ops = 0
         self.bytes_by: dict[bytes, int] = {}
         """The bytes of each writer's live and set-aside ops."""
+        self.advanced: dict[Chain, None] = {}
+        """The chains of which more has become known since `VectorTree` looked, the latest last."""
         self._omissions = Omissions()
         self._superseders: dict[Chain, tuple[int, DotKey | None]] = {}
 
@@ -142,6 +144,7 @@ class Store:
     def _mark_range_known(self, chain: Chain, state: ChainState, first: int, last: int) -> None:
         """Mark a range of a chain as known, and release the ops and omissions that awaited it."""
         state.know(first, last)
+        self.advanced[chain] = self.advanced.pop(chain, None)
         self._omissions.came(chain, first, last)
         if self.held:
             self._release(chain, first, last)
@@ -185,6 +188,7 @@ class Store:
         self._rows.delete(HELD + op_id)
         drop_ops(self._rows, self._apply_one(op, encoded, op_id))
         self.chains.make(op.chain).know(op.sequence, op.sequence)
+        self.advanced[op.chain] = self.advanced.pop(op.chain, None)
         self._omissions.came(op.chain, op.sequence, op.sequence)
         return True
 

@@ -3,11 +3,12 @@
 Every `sync_interval_ns`, a peer sends its *digest*, which contains its version vector, to a random
 member. The interval grows while nothing differs and no held op waits for one that may be lost. A
 peer that finds that it lacks ops asks for them, and one that finds that the sender lacks ops
-replies with its own digest.
+replies with its own digest. In a mesh that forwards, `short_digests` does the comparing instead.
 
 A peer pulls from one member at a time, in a *session*, and asks for each piece only after the
 previous one has arrived. The window of `mesh.core.bulk` keeps a long transfer from delaying other
-messages.
+messages. A *partial* session pulls what `short_digests` has found missing. It repairs the tree of
+pushes, so another member soon takes it over if it brings nothing.
 
 Each piece is a *delta*, which describes ranges of chains. For every op in those ranges, it either
 contains the op or *omits* it as superseded. Replicas keep only live ops, so for an omitted range
@@ -53,6 +54,7 @@ from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blackboard.writes.writers import Writers
 from protocols.lags import Lags
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 
 JITTER_PERCENT = 20
@@ -65,6 +67,14 @@ LEAST_BYTES_PER_SECOND = 256 * 1024
 """A member that sends at least this fast may send a whole blackboard in one session."""
 SLOW_PIECE_NS = 60 * SECOND_NS
 """How much longer a session may last while its member's data is arriving, but slowly."""
+TAKEOVER_NS = 250 * MILLISECOND_NS
+"""The least time without new ops after which another member may take over a partial session."""
+
+
+def jittered(interval_ns: int, rng: random.Random) -> int:
+    """Return an interval that is up to `JITTER_PERCENT` shorter or longer."""
+    spread = interval_ns * JITTER_PERCENT // 100
+    return interval_ns - spread + rng.randrange(2 * spread + 1)
 
 
 class Turns:
@@ -110,6 +120,10 @@ class Session(msgspec.Struct):
     """When the session must end so that other members get a turn, plus any time it earns."""
     is_first: bool = False
     """Whether this is the first synchronisation with the member since it came up."""
+    is_partial: bool = False
+    """Whether it follows the comparison of only some chains, so that it cannot serve a reset."""
+    useful_at: Instant = 0
+    """When it began, or last brought a new op."""
     left_out: list[tuple[Chain, int, int]] = []
     """During a reset, the omitted ranges that are trusted to be superseded or collected."""
     received: int = 0
@@ -139,10 +153,12 @@ class AntiEntropy:
         members: Collection[bytes],
         outbox: Outbox,
         lags: Lags,
-        is_neighbour: Callable[[bytes], bool],
+        is_direct: Callable[[bytes], bool],
+        overlay: Overlay,
     ) -> None:
         self._lags = lags
-        self._is_neighbour = is_neighbour
+        self._is_direct = is_direct
+        self._overlay = overlay
         self._parameters = parameters
         self._rng = rng
         self._store = store
@@ -163,8 +179,7 @@ class AntiEntropy:
 
     def digest(self, is_reply_wanted: bool, now: Now) -> BoardDigest:
         """Return this peer's digest: its version vector, floor, checksums of live ops and time."""
-        store = self._store
-        span = max(0, self._clock.shared(now).wall_ns) // MILLISECOND_NS >> SPAN_BITS
+        store, span = self._store, self.span_at(now)
         vector = reaches_of(store.chains.known())
         return BoardDigest(
             vector,
@@ -177,11 +192,18 @@ class AntiEntropy:
             self._writers.checksum(each.writer for each in vector),
         )
 
-    def member_up(self, peer: bytes, now: Now) -> None:
-        """Send a new member this peer's digest at once, and ask for its digest in return."""
-        self._unsynced[peer] = None
-        self._outbox.send(peer, self.digest(is_reply_wanted=True, now=now))
-        if self._next_at is None:
+    def span_at(self, now: Now) -> int:
+        """Return the first span of expiries that a digest covers (`expiries`)."""
+        return max(0, self._clock.shared(now).wall_ns) // MILLISECOND_NS >> SPAN_BITS
+
+    def neighbours_changed(self, added: tuple[bytes, ...], now: Now) -> None:
+        """Send new neighbours this peer's digest and ask for theirs, unless the mesh forwards."""
+        if added and not self._overlay.forwards:
+            digest = self.digest(is_reply_wanted=True, now=now)
+            for peer in added:
+                self._unsynced[peer] = None
+                self._outbox.send(peer, digest)
+        if self._next_at is None and self.members:
             self._schedule(now.monotonic_ns)
 
     def member_down(self, peer: bytes) -> None:
@@ -205,10 +227,10 @@ class AntiEntropy:
             if self._next_at is not None and self._next_at > soon:
                 self._schedule(now)
 
-    def hurry(self, writer: bytes, now: Now) -> None:
-        """Fetch `writer`'s ops without waiting for the next round, because a reader needs them.
+    def hurry(self, holder: bytes, now: Now) -> None:
+        """Fetch ops that `holder` has without waiting for the next round, as a reader needs them.
 
-        This sends a digest to the writer and to a random member. During a session, it instead
+        This sends a digest to the holder and to a random neighbour. During a session, it instead
         repeats the pending request if that is overdue.
         """
         at, session = now.monotonic_ns, self._session
@@ -218,9 +240,9 @@ class AntiEntropy:
                 self._number = session.number = self._number + 1
                 session.repeat_ns *= 2
                 self._ask_next(session, at)
-        elif self.members:
+        elif neighbours := self._overlay.neighbours():
             digest = self.digest(is_reply_wanted=True, now=now)
-            for peer in dict.fromkeys((writer, self._rng.choice(list(self.members)))):
+            for peer in dict.fromkeys((holder, self._rng.choice(neighbours))):
                 if peer in self.members:
                     self._outbox.send(peer, digest)
 
@@ -251,7 +273,7 @@ class AntiEntropy:
         more = [each for each in digest.vector if lacks(mine, each)]
         is_behind = bool(more)
         if is_behind and may_ask:
-            self._begin_session(link, mine, more, now.monotonic_ns)
+            self._begin_session(link, more, now.monotonic_ns, is_partial=False)
         elif link in self._unsynced and not is_behind:
             self._synced(link)
         told = reaches_of(mine)
@@ -265,28 +287,51 @@ class AntiEntropy:
         else:
             self._writers.roles_differ(link, writers, now.monotonic_ns)
 
+    def pull(self, link: bytes, more: list[Reach], now: Instant) -> bool:
+        """Begin a partial session for these entries of a member's vector, and return whether so."""
+        before = self._session
+        if before and before.peer != link and self.is_overdue(now) and self._turns.has(link, now):
+            self._abandon(before, now)
+        self._begin_session(link, more, now, is_partial=True)
+        return self._session is not before
+
+    def is_overdue(self, now: Instant) -> bool:
+        """Return whether a partial session has brought nothing for so long that it can be replaced.
+
+        A member that was replaced waits for its turn, so the last of many slow ones may finish.
+        """
+        session = self._session
+        if session is None or not session.is_partial or session.resumes_at is not None:
+            return False
+        return now - session.useful_at >= TAKEOVER_NS + self._lags.of(session.peer, now)
+
+    def _abandon(self, session: Session, now: Instant) -> None:
+        self._turns.kept_waiting(session.peer, now)
+        self._session = None
+        self._store.forget_omissions()
+
     def _begin_session(
-        self, link: bytes, mine: dict[Chain, IntervalSet], more: list[Reach], now: Instant
+        self, link: bytes, more: list[Reach], now: Instant, is_partial: bool
     ) -> None:
         if self.is_asking(now) or not self._turns.has(link, now):
             return
         self._number += 1
-        have = {}
-        for each in more:
-            chain = each.chain
-            have[chain] = mine[chain].copy() if chain in mine else IntervalSet()
         # A held op may wait only for the header of a chain, so ask for such chains too.
-        waits = self._store.held.chains
-        room = min(len(waits), HEADS_LIMIT, CHAINS_LIMIT - len(have))
-        for chain in self._rng.sample(waits, room):
-            have.setdefault(chain, mine[chain].copy() if chain in mine else IntervalSet())
+        chains, waits = dict.fromkeys(each.chain for each in more), self._store.held.chains
+        room = min(len(waits), HEADS_LIMIT, CHAINS_LIMIT - len(chains))
+        have = {}
+        for chain in (*chains, *self._rng.sample(waits, room)):
+            state = self._store.chains.get(chain)
+            have[chain] = IntervalSet() if state is None else state.known.copy()
         self._session = Session(
             link,
             self._number,
             have,
             now + self._parameters.want_timeout_ns,
             now + self._parameters.session_ns,
-            link in self._unsynced,
+            is_first=link in self._unsynced and not is_partial,
+            is_partial=is_partial,
+            useful_at=now,
         )
         self._ask_next(self._session, now)
 
@@ -312,8 +357,16 @@ class AntiEntropy:
         """
         session = self._session
         if session is None or session.peer != link or session.number != delta.session:
+            if not self._turns.has(link, now.monotonic_ns):  # It was slow, but its ops are signed.
+                self._remote_writes.take(link, delta.parts, now.monotonic_ns)
             return None
-        self._remote_writes.take(link, delta.parts, now.monotonic_ns)
+        is_trusted = is_trusted and not session.is_partial
+        # The peers behind this one in the tree lack these ops too, unless it is just far behind.
+        is_news = session.is_partial and not (session.received or delta.is_more)
+        before = self._store.applied + len(self._store.held)
+        self._remote_writes.take(link, delta.parts, now.monotonic_ns, is_news=is_news)
+        if self._store.applied + len(self._store.held) > before:
+            session.useful_at = now.monotonic_ns
         self._remote_writes.take_heads(link, delta.heads, now.monotonic_ns)
         if self._remote_writes.lacked_room:
             session.resumes_at = now.monotonic_ns + REPEAT_NS
@@ -373,9 +426,7 @@ class AntiEntropy:
         if self._session is not None and self._session.ends <= at:
             self._session.ends = self._extended_deadline(self._session, at)
         if self._session is not None and self._session.ends <= at:
-            self._turns.kept_waiting(self._session.peer, at)
-            self._session = None
-            self._store.forget_omissions()
+            self._abandon(self._session, at)
         if (session := self._session) and session.resumes_at and session.resumes_at <= at:
             self._ask_next(session, at)
         if self._next_at is None or at < self._next_at:
@@ -385,9 +436,8 @@ class AntiEntropy:
         if self._session is None:
             # No session will confirm these omissions, and false ones would stay for ever.
             self._store.forget_omissions()
-        if self.members:
-            near = list(filter(self._is_neighbour, self.members))
-            peer = self._rng.choice(near or list(self.members))
+        if not self._overlay.forwards and (neighbours := self._overlay.neighbours()):
+            peer = self._rng.choice(list(filter(self._is_direct, neighbours)) or neighbours)
             self._outbox.send(peer, self.digest(is_reply_wanted=True, now=now))
         self.is_quiet = True
         self._schedule(at)
@@ -401,8 +451,7 @@ class AntiEntropy:
         else:
             interval = parameters.sync_interval_ns
             self._pause_ns = parameters.sync_idle_ns
-        spread = interval * JITTER_PERCENT // 100
-        self._next_at = now + interval - spread + self._rng.randrange(2 * spread + 1)
+        self._next_at = now + jittered(interval, self._rng)
 
     def deadline(self) -> Instant | None:
         """Return when `wake` must next be called, or None if nothing is pending."""

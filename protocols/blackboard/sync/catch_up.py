@@ -18,9 +18,11 @@ from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, 
 from protocols.blackboard.store import DotKey, Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.freshness import Freshness
+from protocols.blackboard.sync.short_digests import ShortDigests
 from protocols.blackboard.values.former_writers import is_former
 from protocols.board_vectors import Dependency, dependencies_in, vector_with
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 from protocols.signals import VECTOR_BYTES_LIMIT, VectorAwaited
 from protocols.wire import encode
@@ -32,6 +34,8 @@ WAITS_LIMIT = 1024
 """The most different vectors that are awaited at once. A further wait ends immediately."""
 WAIT_NS = 5 * SECOND_NS
 FIRST_ASK_NS, ASK_NS = 20 * MILLISECOND_NS, 200 * MILLISECOND_NS
+ASK_WRITER_NS = 400 * MILLISECOND_NS
+"""In a mesh that forwards, only neighbours are asked for this long, which needs no new link."""
 
 
 class CatchUp:
@@ -44,7 +48,11 @@ class CatchUp:
         anti_entropy: AntiEntropy,
         outbox: Outbox,
         freshness: Freshness,
+        short_digests: ShortDigests,
+        overlay: Overlay,
     ) -> None:
+        self._short_digests = short_digests
+        self._overlay = overlay
         self._freshness = freshness
         self._me = me
         self._store = store
@@ -69,7 +77,8 @@ class CatchUp:
 
         It also lists, as missed, what this copy lacks of the vector `inherited`. If there are too
         many chains for `size` bytes, it keeps this peer's current chain, then the missed ones, then
-        those of the members, and then the youngest others.
+        the members' current ones, and then the others. Of equals it keeps those that have advanced
+        last, because their ops are the likeliest to be still on their way to the next peer.
         """
         room = min(size // REACH_BYTES, PASSED_CHAINS_LIMIT)
         if room < 1:
@@ -79,6 +88,7 @@ class CatchUp:
         room -= len(missed)
         if len(prefixes) > room:
             current, members = dict(sorted(prefixes)), self._anti_entropy.members
+            order = {chain: at for at, chain in enumerate(self._short_digests.tree.chains())}
 
             def rank(chain: Chain) -> tuple[bool, bool, int]:
                 writer, generation = chain
@@ -86,7 +96,7 @@ class CatchUp:
                 return (
                     is_current and writer == self._me,
                     is_current and writer in members,
-                    generation,
+                    order.get(chain, -1),
                 )
 
             kept = sorted(prefixes, key=rank)[-room:]
@@ -190,8 +200,12 @@ class CatchUp:
         if self._waits and self._ask_at <= at:
             newest_began = next(reversed(self._waits.values()))[0] - WAIT_NS
             self._ask_at = at + max(ASK_NS, at - newest_began)
-            _, (writer, _, _) = next(iter(self._waits.values()))
-            self._anti_entropy.hurry(writer, now)
+            ends, (writer, _, _) = next(iter(self._waits.values()))
+            if self._overlay.forwards:
+                is_overdue = at - (ends - WAIT_NS) >= ASK_WRITER_NS
+                self._short_digests.hurry(writer if is_overdue else None, now)
+            if not self._overlay.forwards or self._anti_entropy.is_asking(at):
+                self._anti_entropy.hurry(writer, now)
 
     def deadline(self) -> Instant | None:
         """Return when `finish_input` must next run even without input, or None if none waits."""

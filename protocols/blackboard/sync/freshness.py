@@ -16,6 +16,12 @@ after 5 s. Without a witness, a starting peer also waits for the contacts that i
 If the peer has missed collected deletes, it reaches the target only once it has dropped those
 entries.
 
+Where only some members are neighbours, a round asks a *panel*: the neighbours, the overlay's
+stranger and the first member that this peer has met. f is then counted within the panel, and the
+target needs two more witnesses after each stall, in case more of them lie. A panel without a
+witness decides nothing, since a distant member may have the only copy. One peer then *surveys* all
+members, and becomes the first witness. The peers take turns at that in the order of their ids.
+
 A member is asked at growing intervals until it answers. One that was not current answers again once
 it is. Rounds that follow each other closely, as at an overloaded peer that keeps waking late, begin
 after a growing pause, which is in proportion to the number of members that they ask.
@@ -38,7 +44,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from protocols.blackboard.events import CatchUpBegun, CaughtUp, CopyStale
-from protocols.blackboard.log.version_vectors import Chain, Reach, held_by
+from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, held_by
 from protocols.blackboard.messages import AskDigest, DigestShown
 from protocols.blackboard.parameters import MEMBERS_LIMIT
 from protocols.blackboard.store import Store
@@ -47,6 +53,7 @@ from protocols.blackboard.sync.repair import Repair
 from protocols.blackboard.writes.refused_writes import RefusedWrites
 from protocols.board_view import BoardOpened
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 from protocols.quorum import tolerated
 from protocols.signals import LEFT, REVOKED, JoinBegun, MemberDown
@@ -61,6 +68,8 @@ REACH_NS = 5 * SECOND_NS
 """How long a round waits for answers."""
 GRACE_NS = 500 * MILLISECOND_NS
 """How long a round waits for answers if it already has f + 1 witnesses."""
+SURVEY_NS = 2 * SECOND_NS
+"""A peer before which k others have their turn waits k² times as long before it surveys."""
 STALL_NS = 20 * SECOND_NS
 """How long readers wait without progress. It covers the timeouts of two members."""
 ASK_NS, STALE_ASK_NS = 250 * MILLISECOND_NS, 2 * SECOND_NS
@@ -98,6 +107,10 @@ class _Round(msgspec.Struct):
     pause_ns: int = ASK_NS
     witnesses: dict[bytes, tuple[Reach, ...]] = {}
     answers: dict[bytes, tuple[Reach, ...]] = {}
+    distinct: dict[tuple[Reach, ...], tuple[Reach, ...]] = {}
+    """The vectors among the answers. Equal ones share their memory."""
+    panel: dict[bytes, None] = {}
+    surveys_since: Instant | None = None
     target: list[tuple[Chain, int, int]] | None = None
     """The target's ranges that are still incomplete, or None while answers are awaited."""
     total: int = 0
@@ -120,6 +133,7 @@ class Freshness:
 
     def __init__(
         self,
+        me: bytes,
         store: Store,
         anti_entropy: AntiEntropy,
         repair: Repair,
@@ -127,8 +141,11 @@ class Freshness:
         outbox: Outbox,
         is_unaware: Callable[[Now], bool],
         is_sole_voter: Callable[[], bool],
+        overlay: Overlay,
     ) -> None:
         """`is_unaware` says whether gossip has yet to report a start or a pause."""
+        self._me = me
+        self._overlay = overlay
         self._store = store
         self._anti_entropy = anti_entropy
         self._members = anti_entropy.members
@@ -146,7 +163,10 @@ class Freshness:
         self._askers: dict[bytes, int] = {}
         """The rounds of the members that were told that this copy is not current."""
         self._waits_because = self._gave_up_because = self._reported = ""
+        self._stalls = 0
         self._present: dict[bytes, None] = {}
+        self._rank = 0
+        """How many of the present members have a lower id than this peer."""
         self._away: dict[bytes, None] = {}
         """The members that are suspected or dead, or have not been met since the restart."""
         self._awaited_contacts: dict[bytes, bool] = {}
@@ -214,17 +234,41 @@ class Freshness:
         had_majority = self._has_majority
         self._present[peer] = None
         self._away.pop(peer, None)
-        if self._round is not None and self._round.target is None and self._waits_because:
-            if self._round.began <= now.monotonic_ns:
-                self._ask((peer,), self._round)
+        self._rank += peer < self._me
+        round_ = self._round
+        if round_ is not None and round_.target is None and self._waits_because:
+            if peer < self._me:
+                round_.surveys_since = None
+            if self._asks_all(round_) and round_.began <= now.monotonic_ns:
+                self._ask((peer,), round_)
         elif self._may_be_isolated or (self._has_majority and not had_majority):
             self.begin(RESUMED, now)
         self._may_be_isolated = False
+
+    def neighbours_changed(self, now: Now) -> None:
+        """Ask the new members of the panel, if a round is waiting for answers."""
+        round_ = self._round
+        if round_ is not None and round_.target is None and self._overlay.is_sparse:
+            before = round_.panel
+            self._choose_panel(round_)
+            if round_.began <= now.monotonic_ns:
+                new = (it for it in round_.panel if it not in before and it not in round_.answers)
+                self._ask(new, round_)
+
+    def _choose_panel(self, round_: _Round) -> None:
+        first_met = next(iter(self._members), None)
+        panel = (*self._overlay.neighbours(), self._overlay.stranger, first_met)
+        round_.panel = {peer: None for peer in panel if peer is not None and peer in self._members}
+
+    def _asks_all(self, round_: _Round) -> bool:
+        is_surveying = round_.surveys_since is not None and not round_.witnesses
+        return is_surveying or not self._overlay.is_sparse
 
     def member_silent(self, peer: bytes) -> None:
         """Record that a member is out of contact, so it no longer counts towards a majority."""
         if peer in self._present:
             del self._present[peer]
+            self._rank -= peer < self._me
             if len(self._away) < MEMBERS_LIMIT:
                 self._away[peer] = None
 
@@ -277,7 +321,8 @@ class Freshness:
         if self._began <= at:  # Otherwise it replaces a round that has not asked yet.
             self._close_rounds = self._close_rounds + 1 if at - self._began < CALM_NS else 1
             doublings = min(self._close_rounds - PROMPT_ROUNDS - 1, 16)
-            pause_ns = ROUND_PAUSE_NS * len(self._members) << doublings if doublings >= 0 else 0
+            asked = len(self._overlay.neighbours())
+            pause_ns = ROUND_PAUSE_NS * asked << doublings if doublings >= 0 else 0
             self._began = max(at, self._began + min(pause_ns, ROUND_PAUSE_MOST_NS))
         self._round = _Round(self._number, self._began, self._began, self._began)
 
@@ -305,9 +350,12 @@ class Freshness:
         if round_ is None or round_.target is not None or round_.number != shown.number:
             return
         if link in self._members:
-            round_.answers[link] = shown.digest.vector
+            vector = shown.digest.vector
+            if len(round_.distinct) < len(self._members):
+                vector = round_.distinct.setdefault(vector, vector)
+            round_.answers[link] = vector
             if shown.is_current:
-                round_.witnesses[link] = shown.digest.vector
+                round_.witnesses[link] = vector
 
     # The round.
 
@@ -322,6 +370,9 @@ class Freshness:
             self._new_round(now.monotonic_ns)
         if (round_ := self._round) is not None and round_.look_at <= now.monotonic_ns:
             round_.look_at = now.monotonic_ns + (ASK_NS if self._waits_because else STALE_ASK_NS)
+            if self._is_turn_to_survey(round_, now.monotonic_ns):
+                round_.surveys_since = now.monotonic_ns
+                round_.note_progress(now.monotonic_ns)
             if round_.ask_at <= now.monotonic_ns:
                 self._repeat(round_, now)
         if self._askers and self._is_current(now):
@@ -334,18 +385,36 @@ class Freshness:
             if reason:
                 self._outbox.emit(CopyStale(reason))
 
+    def _is_turn_to_survey(self, round_: _Round, at: Instant) -> bool:
+        """Return whether most of the panel has answered, and no peer before this one has helped."""
+        if round_.target is not None or round_.witnesses or self._asks_all(round_):
+            return False
+        is_answered = 2 * sum(peer in round_.answers for peer in round_.panel) > len(round_.panel)
+        return is_answered and at - round_.began >= GRACE_NS + SURVEY_NS * self._rank**2
+
     def _repeat(self, round_: _Round, now: Now) -> None:
         """Ask for the answers or the ops that a round lacks, and double the pause."""
         if round_.target is None:
-            # Once the round has given up, it needs a witness, whose second answer may be lost.
-            done = round_.answers if self._waits_because else round_.witnesses
-            self._ask((it for it in self._members if it not in done), round_)
+            self._choose_panel(round_)
+            asked = self._members if self._asks_all(round_) else round_.panel
+            self._ask((it for it in asked if it not in round_.answers), round_)
+            if not self._waits_because:  # It needs a witness, whose second answer may be lost.
+                behind = (it for it in round_.panel if it not in round_.witnesses)
+                self._ask((it for it in behind if it in round_.answers), round_)
         elif self._may_hurry(round_, now.monotonic_ns):
-            self._anti_entropy.hurry(round_.target[0][0][0], now)
+            self._anti_entropy.hurry(self._next_holder(round_, *round_.target[0][:2]), now)
         else:
             return
         round_.ask_at = now.monotonic_ns + round_.pause_ns
         round_.pause_ns = min(2 * round_.pause_ns, ASK_MOST_NS)
+
+    def _next_holder(self, round_: _Round, chain: Chain, number: int) -> bytes:
+        """Return in turn the members whose answers have an op, or else its writer."""
+        for peer, vector in round_.answers.items():
+            if any(each.chain == chain and number in IntervalSet.of(each) for each in vector):
+                round_.answers[peer] = round_.answers.pop(peer)
+                return peer
+        return chain[0]
 
     def _may_hurry(self, round_: _Round, at: Instant) -> bool:
         if self._anti_entropy.is_asking(at):
@@ -354,11 +423,19 @@ class Freshness:
 
     def _choose_target(self, round_: _Round, now: Now) -> None:
         """Fix the round's target, once enough members have answered or the wait has timed out."""
-        waited = now.monotonic_ns - round_.began
-        enough = tolerated(len(self._present) + len(self._away) + 1) + 1
-        witnesses, answers = round_.witnesses, round_.answers
-        awaited = itertools.chain(self._members, () if witnesses else self._awaited_contacts)
-        is_complete = all(peer in answers for peer in awaited)
+        waited = now.monotonic_ns - (round_.surveys_since or round_.began)
+        witnesses, answers, members = round_.witnesses, round_.answers, self._members
+        if self._asks_all(round_):
+            enough = tolerated(len(self._present) + len(self._away) + 1) + 1
+            awaited = itertools.chain(members, () if witnesses else self._awaited_contacts)
+            is_complete = all(peer in answers for peer in awaited)
+        elif witnesses:
+            enough = tolerated(len(round_.panel) + 1) + 1 + 2 * self._stalls
+            is_complete = all(peer in answers or peer not in members for peer in round_.panel)
+        else:
+            if waited >= 2 * REACH_NS:  # Another peer's survey may take `REACH_NS` too.
+                self._give_up(ALONE)
+            return
         if not is_complete and waited < (GRACE_NS if len(witnesses) >= enough else REACH_NS):
             return
         # Peers that join together must not take each other's empty copies for the blackboard.
@@ -373,7 +450,7 @@ class Freshness:
             witnesses.clear()
         vectors = list((witnesses or answers).values())
         count = min(enough, len(vectors)) if witnesses or has_stalled else 1
-        round_.target = held_by(vectors, count)
+        round_.target = held_by(vectors if count > 1 else dict.fromkeys(vectors), count)
         round_.total = round_.missing = self._count_missing(round_)
         round_.note_progress(now.monotonic_ns)
         self._awaited_contacts, self._may_be_isolated = {}, not answers
@@ -399,6 +476,7 @@ class Freshness:
         round_.missing, round_.most_held = missing, max(held, round_.most_held)
         if not missing:
             self._round, self._gave_up_because, self._is_new = None, "", False
+            self._stalls = 0
             self._refused.round_ended()
             self._release_readers()
             if not self._refused.reason:
@@ -407,6 +485,7 @@ class Freshness:
         # A reset compares all live ops, and only then counts the collected ones as known.
         patience = STALL_NS + (self._repair.timeout_ns if self._repair.is_resetting else 0)
         if at - round_.progressed_at >= patience:
+            self._stalls += 1
             self._give_up(STALLED)
             self._new_round(at)
 

@@ -1,4 +1,12 @@
-"""Pushes this peer's segments to the members: at once, or in batches to those that ask for that.
+"""Pushes segments to the members: at once, or in batches to those that ask for that.
+
+In a small mesh, the writer sends a segment to every member. In a mesh that forwards, it sends it to
+its branches in the overlay's tree, and each peer that stores it passes it on to its other branches.
+`short_digests` repairs what a silent or lying peer keeps back.
+
+The writer also sends it to its *confirmers*, which answer the writer and forward it too. They are
+random members, because all neighbours could lie or share a host. They are kept for `CONFIRMERS_NS`
+unless one falls silent, so that a steady writer does not keep a link to every member.
 
     prompt --the mesh is busy, and nothing here has used this copy for `UNUSED_NS`--> batched
     batched --something uses this copy, or the request is not renewed--> prompt
@@ -10,6 +18,9 @@ only fetches what the writers hold, unless such waits are frequent.
 The mesh is *busy* while its peers together write more than `BUSY_RATE` segments a second, once a
 burst of a second's worth has been used up. A writer holds a segment only while it finds the mesh
 busy itself, and never for the members that it asks to confirm the write.
+
+In a mesh that forwards, only a leaf of the tree asks for batches, and it asks its one branch. So a
+batch delays nobody else.
 
 The receiver has to choose, and not the writer. Each hop of a chain of reactions waits for all the
 writes that the previous hop's peer had, so a peer that takes part in the work must not lag.
@@ -25,8 +36,10 @@ from protocols.blackboard.log.segments import SegmentPart
 from protocols.blackboard.messages import AskBatches, Push
 from protocols.blackboard.parameters import ACKS_WANTED, PART_BYTES
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
+from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 
+CONFIRMERS_NS = 60 * SECOND_NS
 BUSY_RATE = 100
 BATCH_NS = 500 * MILLISECOND_NS
 BATCH_BYTES = 64 * 1024
@@ -41,7 +54,7 @@ Each wait costs many messages.
 
 
 class Pushes:
-    """Pushes this peer's segments, and asks other writers to batch theirs while it reads none.
+    """Pushes and forwards segments, and asks others to batch theirs while this peer reads none.
 
     Attributes:
         is_used: Whether this copy has been used since the peer last considered asking for batches.
@@ -53,7 +66,13 @@ class Pushes:
         members: Collection[bytes],
         outbox: Outbox,
         is_leader: Callable[[], bool],
+        overlay: Overlay,
+        is_outbound_only: Callable[[], bool],
     ) -> None:
+        self._overlay = overlay
+        self._is_outbound_only = is_outbound_only
+        self._confirmers: list[bytes] = []
+        self._confirmers_until: Instant = 0
         self._is_leader = is_leader
         self._rng = rng
         self._members = members
@@ -79,13 +98,25 @@ class Pushes:
         self._spent_until = min(spent_until, now + 2 * SECOND_NS)
         return self._spent_until > now + SECOND_NS
 
-    # As a writer.
+    def is_busy(self, now: Instant) -> bool:
+        """Return whether the peers together write more than `BUSY_RATE` segments a second."""
+        return self._spent_until > now + SECOND_NS
+
+    # As a writer or a forwarder.
 
     def push(self, part: SegmentPart, now: Instant, *, is_ack_wanted: bool) -> None:
-        """Send a segment to all members, or batch it for those that have asked for batches.
+        """Send this peer's segment on its way to all members.
 
         If `is_ack_wanted`, `ACKS_WANTED` of the members are asked to acknowledge it.
         """
+        if self._overlay.forwards:
+            confirmers = self._choose_confirmers(now) if is_ack_wanted else []
+            confirmed = Push((part,), is_ack_wanted=True)
+            for peer in confirmers:
+                self._outbox.send(peer, confirmed)
+            self._count(1, now)
+            self._send_to_branches([part], confirmers, now)
+            return
         alive = list(self._members)
         if is_ack_wanted and alive:
             start = self._rng.randrange(len(alive))
@@ -97,6 +128,36 @@ class Pushes:
         confirmed, plain = Push((part,), is_ack_wanted=True), Push((part,))
         for index, peer in enumerate(alive):
             self._outbox.send(peer, confirmed if index < acks else plain)
+
+    def _choose_confirmers(self, now: Instant) -> list[bytes]:
+        if now >= self._confirmers_until:
+            self._confirmers, self._confirmers_until = [], now + CONFIRMERS_NS
+        if wanted := ACKS_WANTED - len(self._confirmers):
+            others = [peer for peer in self._members if peer not in self._confirmers]
+            self._confirmers += self._rng.sample(others, min(wanted, len(others)))
+        return self._confirmers
+
+    def member_silent(self, peer: bytes) -> None:
+        """Have another member confirm further writes, if this one is a confirmer."""
+        if peer in self._confirmers:
+            self._confirmers.remove(peer)
+
+    def forward(self, link: bytes, parts: list[SegmentPart], now: Instant) -> None:
+        """Pass on segments that have come from `link`, and that this peer has newly stored."""
+        if now >= self._asked_until and not self._is_outbound_only():
+            self._send_to_branches(parts, (link,), now)
+
+    def _send_to_branches(
+        self, parts: list[SegmentPart], informed: Collection[bytes], now: Instant
+    ) -> None:
+        members = self._members
+        branches = [it for it in self._overlay.branches() if it in members and it not in informed]
+        for group in [[part] for part in parts] if self._batched else [parts]:
+            push, prompt = Push(tuple(group)), branches
+            if self._batched:
+                prompt = self._hold(group[0], branches, 0, now, self.is_busy(now))
+            for peer in prompt:
+                self._outbox.send(peer, push)
 
     def _hold(
         self, part: SegmentPart, alive: list[bytes], acks: int, now: Instant, is_busy: bool
@@ -145,27 +206,33 @@ class Pushes:
         """Forget a member's batch. If the member returns, anti-entropy brings it up to date."""
         self._batched.pop(peer, None)
         self._batch_start.pop(peer, None)
+        self.member_silent(peer)
 
     # As a receiver.
 
     def received(self, segments: int, now: Instant) -> None:
         """Count members' segments, and ask for batches if the mesh is busy and this copy idle."""
-        if now < self._asked_until and self._is_leader():
+        if now < self._asked_until and self._is_needed_promptly():
             self.copy_used(now)
         if not self._count(segments, now) or now < self._considers_at:
             return
-        may_wait = not (self.is_used or self._is_leader()) and len(self._members) > ACKS_WANTED
+        is_idle = not (self.is_used or self._is_needed_promptly())
+        may_wait = is_idle and len(self._members) > ACKS_WANTED
         self.is_used, self._waits, self._considers_at = False, 0, now + UNUSED_NS
         if may_wait:
             self._asked_until = now + REQUEST_NS
-            self._ask(self._members, AskBatches(True))
+            self._ask(self._overlay.branches(), AskBatches(True))
+
+    def _is_needed_promptly(self) -> bool:
+        """Return whether this peer leads a partition, or others get their writes through it."""
+        return self._is_leader() or (self._overlay.forwards and len(self._overlay.branches()) > 1)
 
     def copy_used(self, now: Instant) -> None:
         """Record a use of this copy, and withdraw any request for batches from the writers."""
         self.is_used = True
         if now < self._asked_until:
             self._asked_until = 0
-            self._ask(self._members, AskBatches(False))
+            self._ask(self._overlay.branches(), AskBatches(False))
 
     def awaited(self, writers: Iterable[bytes], now: Instant) -> None:
         """Ask these writers to flush their batches, because a reader here waits for their ops."""
@@ -174,7 +241,8 @@ class Pushes:
             self.copy_used(now)
         elif now < self._asked_until:
             self._asked_until = now + REQUEST_NS
-            self._ask(dict.fromkeys(writers), AskBatches(True))
+            holders = self._overlay.branches() if self._overlay.forwards else writers
+            self._ask(dict.fromkeys(holders), AskBatches(True))
 
     def _ask(self, peers: Iterable[bytes], request: AskBatches) -> None:
         for peer in peers:

@@ -6,7 +6,18 @@ from other members, which stored them before they knew of the fork, so that both
 every replica.
 
 The two conflicting headers are the evidence of a fork, and all members store them.
+
+In a mesh that forwards, ops are passed on only once they have been verified and stored, so a member
+that sends a wrong signature is at fault whoever the writer is. The signature checks for a link are
+counted for each writer separately, so that a flood through an honest member does not use up its
+share for the others. A push whose writer is unknown is *parked* until the credential has come.
 """
+
+from collections import Counter, deque
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+import msgspec
 
 from protocols.blackboard.events import TOO_MANY_CHAINS, WRITER_OVER_QUOTA, WriterForked
 from protocols.blackboard.log.chains import ChainState, is_linked, read_fork
@@ -23,7 +34,7 @@ from protocols.blackboard.log.segments import (
 from protocols.blackboard.messages import WRITERS_PER_MESSAGE_LIMIT, AskWriters, ForkShown, Stored
 from protocols.blackboard.parameters import (
     FORKS_LIMIT,
-    MEMBERS_LIMIT,
+    PART_BYTES,
     SIGNATURES_PER_SECOND,
 )
 from protocols.blackboard.records import ForkKept, HeadSeen, SegmentKept
@@ -37,13 +48,26 @@ from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Instant
 from protocols.outbox import Outbox
 
+PARKED_BYTES = 1024 * 1024
+"""The most bytes of parked segments. Anti-entropy brings those that have to make room."""
+ANY_WRITER = b""
+
+
+class _Parked(NamedTuple):
+    link: bytes
+    writer: bytes
+    part: SegmentPart
+    size: int
+
 
 class RemoteWrites:
     """Verifies the segments, headers and evidence of forks from members, and stores what is new.
 
     Attributes:
         forks: The evidence against each writer that has forked.
+        new_forks: The evidence that the neighbours have not been shown yet.
         lacked_room: Whether the last `take` refused ops because the disk is full or has a backlog.
+        news: The stored segments that are still to be forwarded, by the member that sent them.
     """
 
     def __init__(
@@ -57,8 +81,13 @@ class RemoteWrites:
         self._writers = writers
         self._outbox = outbox
         self.forks: dict[bytes, ForkShown] = {}
-        self._new_forks: dict[bytes, None] = {}
-        self._budgets: dict[bytes, tuple[int, int]] = {}
+        self.new_forks: list[ForkShown] = []
+        self.news: dict[bytes, list[SegmentPart]] = {}
+        self._parked: deque[_Parked] = deque()
+        self._parked_bytes = 0
+        self._checks: Counter[tuple[bytes, bytes]] = Counter()
+        """The signature checks in the second `_second`, by link and writer."""
+        self._second = 0
 
     def take(
         self,
@@ -67,6 +96,7 @@ class RemoteWrites:
         now: Instant,
         is_reconciled: bool = False,
         is_trusted: bool = False,
+        is_news: bool = False,
     ) -> list[Header]:
         """Verify segments from a member, and store their new ops.
 
@@ -78,6 +108,7 @@ class RemoteWrites:
                 op above the floor is accepted even if its number is known, because a mistake or a
                 lie must have made it known. Below the floor, its successor may have been collected.
             is_trusted: Accept the ops whatever is known of their numbers, after a reset (`repair`).
+            is_news: Other members may still lack these ops, so add the new ones to `news`.
 
         Returns:
             The headers of the parts of which this peer now lacks no op.
@@ -96,20 +127,45 @@ class RemoteWrites:
                 # A writer's own link vouches for it, but others will ask for its credential.
                 unknown[header.writer] = None
             if not self._is_known(link, header.writer):
+                if is_news:
+                    self._park(link, header.writer, part)
                 continue
             if not (is_reconciled or is_trusted) and self._is_repeated(segment):
                 kept.append(header)
                 continue
-            if not self._within_budget(link, now):
-                break
+            is_plain = not (is_reconciled or is_trusted or header.writer in self.forks)
+            if not self._within_budget(link, header.writer if is_plain else ANY_WRITER, now):
+                continue
             if not is_signed(self._keyring, header, segment.signed):
+                self._checks[link, ANY_WRITER] += is_plain
                 self._outbox.blame(link, "a segment with a wrong signature")
                 break
-            if self._keep(link, segment, is_reconciled, is_trusted):
+            if self._keep(link, segment, is_reconciled, is_trusted, is_news):
                 kept.append(header)
         if unknown:
             self._outbox.send(link, AskWriters(tuple(unknown)[:WRITERS_PER_MESSAGE_LIMIT]))
         return kept
+
+    def _park(self, link: bytes, writer: bytes, part: SegmentPart) -> None:
+        size = PART_BYTES + len(part.hashes) + sum(map(len, part.ops))
+        if size <= PARKED_BYTES:
+            copied = msgspec.structs.replace(part, ops=tuple(op.copy() for op in part.ops))
+            self._parked.append(_Parked(link, writer, copied, size))
+            self._parked_bytes += size
+        while self._parked_bytes > PARKED_BYTES:
+            self._parked_bytes -= self._parked.popleft().size
+
+    def take_parked(self, writers: Collection[bytes], now: Instant) -> None:
+        """Verify and store the parked segments of these writers, whose credentials have come."""
+        for each in self._unpark(lambda it: it.writer in writers):
+            self.take(each.link, (each.part,), now, is_news=True)
+
+    def _unpark(self, is_due: Callable[[_Parked], bool]) -> list[_Parked]:
+        due = list(filter(is_due, self._parked))
+        if due:
+            self._parked = deque(each for each in self._parked if not is_due(each))
+            self._parked_bytes -= sum(each.size for each in due)
+        return due
 
     def take_heads(self, link: bytes, heads: tuple[SignedHeader, ...], now: Instant) -> None:
         """Verify and store the newest headers of chains, which show how far writers have signed.
@@ -132,7 +188,7 @@ class RemoteWrites:
             if not self._is_known(link, header.writer):
                 self._outbox.send(link, AskWriters((header.writer,)))
                 continue
-            if not self._within_budget(link, now):
+            if not self._within_budget(link, ANY_WRITER, now):
                 return
             if not is_signed(self._keyring, header, signed) or not is_linked(header):
                 self._outbox.blame(link, "a header with a wrong signature")
@@ -148,15 +204,9 @@ class RemoteWrites:
                 self._outbox.send(link, Stored(header.generation, header.last))
 
     def show_forks(self, peer: bytes) -> None:
-        """Send a new member the evidence of all forks."""
+        """Send a new neighbour the evidence of all forks."""
         for shown in self.forks.values():
             self._outbox.send(peer, shown)
-
-    def take_new_forks(self) -> list[bytes]:
-        """Return the writers whose fork was found since the last call, to be shown to members."""
-        news = list(self._new_forks)
-        self._new_forks.clear()
-        return news
 
     def take_fork(self, link: bytes, shown: ForkShown) -> None:
         """Verify and record evidence of a fork, and blame its sender if it proves nothing."""
@@ -184,7 +234,11 @@ class RemoteWrites:
         """Return whether a segment is a known duplicate, whose signature need not be checked."""
         header = segment.header
         state = self._store.chains.states.get(header.chain)
-        if state is None or header.last > state.known.prefix or header.writer in self.forks:
+        if state is None or header.writer in self.forks:
+            return False
+        if header.last > state.known.prefix and (
+            header.last > state.head_last or _wanted(state, segment, None)
+        ):
             return False
         return state.find_fork(header, segment.signed) is None
 
@@ -192,20 +246,27 @@ class RemoteWrites:
         return writer in (link, self._keyring.peer) or writer in self._writers.known
 
     def forget_link(self, link: bytes) -> None:
-        """Drop the count of signatures that were checked for a peer that is gone."""
-        self._budgets.pop(link, None)
+        """Drop the parked segments and the count of signature checks of a peer that is gone."""
+        self._unpark(lambda it: it.link == link)
+        self._checks = Counter({key: n for key, n in self._checks.items() if link not in key})
 
-    def _within_budget(self, link: bytes, now: Instant) -> bool:
-        second = now // SECOND_NS
-        begun, used = self._budgets.get(link, (second, 0))
-        if begun != second:
-            used = 0
-        if len(self._budgets) >= MEMBERS_LIMIT and link not in self._budgets:
-            del self._budgets[next(iter(self._budgets))]
-        self._budgets[link] = (second, used + 1)
+    def _within_budget(self, link: bytes, writer: bytes, now: Instant) -> bool:
+        """Count a signature check, unless a link has used up its share for the writer, or for all.
+
+        Checks that no honest forwarder causes are counted under `ANY_WRITER`.
+        """
+        checks = self._checks
+        if self._second != now // SECOND_NS:
+            self._second = now // SECOND_NS
+            checks.clear()
+        used = max(checks.get((link, writer), 0), checks.get((link, ANY_WRITER), 0))
+        if used < SIGNATURES_PER_SECOND:
+            checks[link, writer] = checks.get((link, writer), 0) + 1
         return used < SIGNATURES_PER_SECOND
 
-    def _keep(self, link: bytes, segment: Segment, is_reconciled: bool, is_trusted: bool) -> bool:
+    def _keep(
+        self, link: bytes, segment: Segment, is_reconciled: bool, is_trusted: bool, is_news: bool
+    ) -> bool:
         """Store the new ops of a verified segment, and return whether this peer now lacks none."""
         header = segment.header
         if not is_linked(header):
@@ -247,6 +308,8 @@ class RemoteWrites:
                 self._store.replica.read_ahead(op.key for op, _ in ops)
             self._store.keep(segment, ops)
         self._outbox.persist(SegmentKept(part))
+        if is_news and not is_forked:
+            self.news.setdefault(link, []).append(part)
         return True
 
     def _look_for_fork(
@@ -271,7 +334,7 @@ class RemoteWrites:
         if writer in self.forks or len(self.forks) >= FORKS_LIMIT or writer == self._keyring.peer:
             return
         self.forks[writer] = shown
-        self._new_forks[writer] = None
+        self.new_forks.append(shown)
         self._outbox.persist(ForkKept(shown.one, shown.other))
         evidence = (*_evidence(shown.one), *_evidence(shown.other))
         self._outbox.blame(writer, "forked: two segments under one number", *evidence)

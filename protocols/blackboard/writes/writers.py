@@ -71,8 +71,13 @@ class Writers:
         self.known: dict[bytes, tuple[bytes, ...]] = {}
         """Each writer's credentials: the one that expires last, and those that add other roles."""
         self._roles: dict[bytes, tuple[str, ...]] = {}
-        self._promoted: dict[bytes, None] = {}
-        """The writers that have gained a role since the last call of `take_promoted`."""
+        self.promoted: dict[bytes, None] = {}
+        """The writers that have gained a role, and whose void or masked ops may now count.
+
+        The blackboard empties it after each input.
+        """
+        self.promotions = 0
+        """How often any writer has gained a role since the start."""
         self._ends_s: dict[bytes, int] = {}
         """The wall time at which the last of each writer's credentials expires."""
         self._absent: dict[bytes, None] = {}
@@ -98,15 +103,6 @@ class Writers:
     def own_roles(self) -> tuple[str, ...]:
         """Return all roles that this peer's credentials have given it."""
         return self.roles_of(self._keyring.peer)
-
-    def take_promoted(self) -> list[bytes]:
-        """Return the writers that have gained a role since the last call, and forget them.
-
-        Their void or masked ops may take effect now.
-        """
-        promoted = list(self._promoted)
-        self._promoted.clear()
-        return promoted
 
     def _special_roles(self, writer: bytes) -> list[str]:
         """Return a writer's roles that grant more than membership."""
@@ -209,7 +205,8 @@ class Writers:
         """Journal a credential, and note a promotion if its writer now has more than `roles`."""
         self._outbox.persist(WriterKnown(encoded))
         if self.roles_of(writer) != roles:
-            self._promoted[writer] = None
+            self.promoted[writer] = None
+            self.promotions += 1
 
     def restore(self, encoded: bytes) -> bytes:
         """Load a credential from the journal, and return its writer."""

@@ -33,6 +33,8 @@ from protocols.blackboard.messages import (
     AskStatement,
     AskWriters,
     BoardDigest,
+    BucketsShown,
+    BucketSums,
     Delta,
     Described,
     DigestShown,
@@ -46,6 +48,7 @@ from protocols.blackboard.messages import (
     Proposal,
     ProposalShown,
     Push,
+    ShortDigest,
     Signature,
     SignaturesShown,
     Sketch,
@@ -113,6 +116,9 @@ def messages() -> list[msgspec.Struct]:
         SignaturesShown(proposal_id(proposal), (Signature(WRITER.peer, differences, signed),)),
         AskSignatures(WALL_MS, proposal_id(proposal), WRITER.peer[:4]),
         AskBatches(True),
+        ShortDigest(bytes(range(128)), b"l" * 16, WALL_MS >> 12, b"e" * 16, b"r" * 8, WALL_MS),
+        BucketSums(((3, bytes(range(128))),)),
+        BucketsShown(bytes((7, 200)), (chain,), floor, True),
     ]
 
 

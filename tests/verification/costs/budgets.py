@@ -8,7 +8,7 @@ from tests.verification.costs.counting import Cost
 
 USED_SHARE = 0.6
 """A budget of which less is used would let a loss go unnoticed, or the count has broken."""
-BUSY_CHAIN_MESSAGES = 150
+BUSY_CHAIN_MESSAGES = 195
 """For three hops on 32 peers that each post five chains a second; see `busy_mesh.py`."""
 
 BUDGETS = {

@@ -1,5 +1,7 @@
 """When a copy makes its readers wait, and what a politely stopped peer holds up."""
 
+from collections import Counter
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +10,14 @@ from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import PeerReset
 from protocols.blackboard.log.version_vectors import Reach, held_by
-from protocols.blackboard.messages import AskDigest, BoardDigest, Delta, DigestShown, Sketch
+from protocols.blackboard.messages import (
+    AskDigest,
+    BoardDigest,
+    Delta,
+    DigestShown,
+    ShortDigest,
+    Sketch,
+)
 from protocols.blackboard.sync.freshness import ROUNDS_LIMIT
 from protocols.signals import (
     LEFT,
@@ -19,6 +28,7 @@ from protocols.signals import (
     MemberForgotten,
 )
 from protocols.wire import encode
+from tests.support.protocols.board_lines import in_a_line, watch
 from tests.support.protocols.boards import Boards, Peer, revoke, told
 from tests.support.protocols.members import down
 
@@ -251,3 +261,69 @@ def test_a_liar_who_is_the_only_witness_cannot_keep_everybody_stale(monkeypatch)
     lose(boards)
     boards.wait(60)
     assert {state(boards, peer) for peer in honest} == {"current"}
+
+
+def asked_by(sent):
+    """Return how many members each peer has asked for a digest."""
+    pairs = {(sender, to) for sender, to, message in sent if isinstance(message, AskDigest)}
+    return sorted(Counter(sender for sender, _ in pairs).values())
+
+
+def test_in_a_large_mesh_a_peer_catches_up_from_a_panel():
+    boards = in_a_line(16)
+    one = boards.peers[8]
+    watch(boards, lambda _, receiver, __: receiver is one)
+    boards.put(boards.peers[0], "a", 1)
+    boards.wait(2)
+    sent = watch(boards)
+    tell(boards, one, ContactResumed())
+    assert (state(boards, one), boards.value(one, "a")) == ("current", 1)
+    assert asked_by(sent) == [5]
+
+
+def test_without_a_witness_one_peer_asks_all_and_nobody_misses_the_only_copy():
+    boards = in_a_line(16)
+    holder = max(boards.peers, key=lambda peer: peer.peer)
+    boards.loses = lambda *_: True
+    boards.put(holder, "a", 1)
+    for peer in boards.peers:
+        tell(boards, peer, ContactResumed())
+    sent = watch(boards, lambda _, __, message: isinstance(message, ShortDigest))
+    for _ in range(40):
+        boards.wait(0.1)
+        current = [peer for peer in boards.peers if state(boards, peer) == "current"]
+        assert all(boards.value(peer, "a") == 1 for peer in current)
+    assert current == boards.peers
+    assert asked_by(sent)[-1] == 15
+    assert asked_by(sent)[-2] <= 6
+
+
+def test_the_next_peer_surveys_if_the_first_does_not():
+    boards = in_a_line(12)
+    first = min(boards.peers, key=lambda peer: peer.peer)
+    boards.loses = lambda *_: True
+    for peer in boards.peers:
+        tell(boards, peer, ContactResumed())
+    watch(boards, lambda sender, _, it: sender is first and isinstance(it, AskDigest))
+    boards.wait(2)
+    assert {state(boards, peer) for peer in boards.peers} == {"catching-up"}
+    boards.wait(2)
+    assert {state(boards, peer) for peer in boards.peers if peer is not first} == {"current"}
+
+
+def test_liars_in_a_panel_cannot_keep_a_peer_stale(monkeypatch):
+    boards = in_a_line(16)
+    one, liars = boards.peers[8], [peer.peer for peer in boards.peers[6:8]]
+    digest, receive = BoardDigest((Reach(liars[0], 1, 10**9),), (), b""), Blackboard.receive
+
+    def lying(self, link, author, message, now):
+        if link in liars and isinstance(message, DigestShown):
+            message = DigestShown(message.number, digest, True)
+        return receive(self, link, author, message, now)
+
+    monkeypatch.setattr(Blackboard, "receive", lying)
+    tell(boards, one, ContactResumed())
+    boards.wait(15)
+    assert state(boards, one) == "catching-up"
+    boards.wait(10)
+    assert state(boards, one) == "current"

@@ -28,38 +28,12 @@ from protocols.blackboard.sync.proposals import ADOPTED_LIMIT, PROPOSAL_DOMAIN
 from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
+from tests.support.protocols.board_lines import in_a_line
 from tests.support.protocols.boards import Boards, told
 from tests.support.protocols.members import down
 
 OF_COLLECTION = ProposalShown | SignaturesShown | AskSignatures
 PATIENT = BoardParameters(frontier_interval_ns=SECOND_NS)
-
-
-class Line:
-    """The tree is a line through the peers, and those two places apart are neighbours too."""
-
-    forwards = is_sparse = True
-
-    def __init__(self, peers, at):
-        self._near = {abs(it - at): [] for it in range(len(peers) + 2)}
-        for it, peer in enumerate(peers):
-            self._near[abs(it - at)].append(peer.peer)
-        self.stranger = peers[(at + len(peers) // 2) % len(peers)].peer
-
-    def neighbours(self):
-        return tuple(sorted((*self._near[1], *self._near[2])))
-
-    def branches(self):
-        return tuple(self._near[1])
-
-
-def in_a_line(count, parameters=PATIENT):
-    boards = Boards(count, parameters, has_stores=False)
-    for at, peer in enumerate(boards.peers):
-        peer.overlay = Line(boards.peers, at)
-        peer.restart(boards.now)
-    boards.meet(*boards.peers)
-    return boards
 
 
 def delete(boards, peer, key="a"):
@@ -104,7 +78,7 @@ def test_a_small_mesh_collects_on_one_proposal_and_one_signature_from_each_to_ea
 
 
 def test_in_a_large_mesh_only_neighbours_talk_and_a_signature_arrives_about_once():
-    boards, links = in_a_line(16), set()
+    boards, links = in_a_line(16, PATIENT), set()
     boards.loses = lambda sender, receiver, message: (
         isinstance(message, OF_COLLECTION)
         and links.add(abs(boards.peers.index(sender) - boards.peers.index(receiver)))
@@ -133,7 +107,7 @@ def test_the_period_between_proposals_grows_with_the_mesh():
 @pytest.mark.parametrize("lie", ["drops", "alters"])
 @pytest.mark.parametrize("liars", [(4,), (1, 2), (4, 5)])
 def test_forwarders_that_lie_delay_collection_but_do_not_stop_it(lie, liars):
-    boards = in_a_line(10)
+    boards = in_a_line(10, PATIENT)
     lying = [boards.peers[at] for at in liars]
     honest = [peer for peer in boards.peers if peer not in lying]
 
@@ -290,7 +264,7 @@ def test_a_false_proposal_collects_nothing_early_and_does_not_block_later_ones(a
 
 
 def test_a_flood_of_proposals_is_not_forwarded():
-    boards = in_a_line(5)
+    boards = in_a_line(5, PATIENT)
     liar, victim, *_ = boards.peers
     for number in range(50):
         say(boards, liar, victim, proposal(boards, liar, ahead_ms=number))
@@ -339,7 +313,7 @@ def test_a_reset_in_a_large_mesh_takes_f_plus_one_of_all_members_and_asks_few_mo
 
 
 def test_lying_neighbours_reset_nobody_and_cause_few_questions():
-    boards = in_a_line(16)
+    boards = in_a_line(16, PATIENT)
     victim, *liars = boards.peers[:3]
     boards.put(victim, "a", 1)
     far = tuple(msgspec.structs.replace(it, prefix=9) for it in victim.board.digest().vector)

@@ -4,9 +4,11 @@ import msgspec
 import pytest
 
 from protocols.blackboard.commands import Edit
+from protocols.blackboard.messages import ShortDigest
 from protocols.blackboard.sync.shared_clock import APART_MS, CLOSE_MS, HEARD, SharedClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.wire import encode
+from tests.support.protocols.board_lines import in_a_line, watch
 from tests.support.protocols.boards import Boards, Peer
 
 MINUTES = 600
@@ -140,3 +142,36 @@ def test_an_entry_outlives_a_member_whose_clock_is_an_hour_ahead():
     boards.meet(one, two, three)
     boards.wait(300)
     assert {boards.value(peer, "a") for peer in boards.peers} == {1}
+
+
+def set_clocks(boards, peers, off_s):
+    boards.clock = lambda peer: Now(
+        boards.now.monotonic_ns, boards.now.wall_ns + off_s * SECOND_NS * (peer in peers)
+    )
+
+
+def test_neighbours_alone_do_not_move_a_peers_time_and_it_polls_ever_more_rarely():
+    boards = in_a_line(10)
+    one = boards.peers[0]
+    set_clocks(boards, boards.peers[1:3], MINUTES)
+    sent = watch(boards)
+    for _ in range(50):
+        boards.wait(10)
+        assert one.board.ahead_ms == 0
+    polls = [by for by, _, it in sent if isinstance(it, ShortDigest) and it.is_reply_wanted]
+    assert 9 <= polls.count(one) <= 5 * 9
+    assert boards.peers[-1] not in polls
+
+
+def test_in_a_large_mesh_a_wrong_clock_is_corrected_by_a_majority_of_all():
+    boards = in_a_line(24)
+    one = boards.peers[5]
+    boards.wait(3)
+    set_clocks(boards, [one], MINUTES)
+    boards.wait(5)
+    assert [round(peer.board.ahead_ms / 1000) for peer in boards.peers if peer.board.ahead_ms] == [
+        -MINUTES
+    ]
+    set_clocks(boards, [], 0)
+    boards.wait(20)
+    assert one.board.ahead_ms == 0
