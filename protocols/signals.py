@@ -522,6 +522,10 @@ class PartitionRouted(msgspec.Struct, frozen=True):
     learners: tuple[bytes, ...]
 
 
+class TasksKept(msgspec.Struct, frozen=True):
+    """This peer has led a partition or had a local task, so it may have tasks until it restarts."""
+
+
 SpaceLevel = Literal["ok", "short", "full"]
 SHORT_PERCENT, FULL_PERCENT = 80, 95
 HYSTERESIS_PERCENT = 5

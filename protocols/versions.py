@@ -28,6 +28,7 @@ INTRODUCED: dict[str, int] = {
     "partitions.bulletin-digest": 15,
     "partitions.bulletin-list": 15,
     "partitions.absences": 15,
+    "tasks.parts-elsewhere": 15,
     "board.absent": 15,
     "board.signed": 15,
     "board.ask-statement": 15,

@@ -136,6 +136,7 @@ def make_machines(
             board.key_versions,
             lags,
             gossip.overlay,
+            partitions.keepers,
         ),
         board,
         Ballots(keyring, root, boot, gossip.overlay),

@@ -108,11 +108,13 @@ class Bulletin(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         announcement: The partitions that it leads, if there are any.
         use: Its disk space, if it is short of that.
+        keeps_tasks: It may have tasks or cached results, whether or not it leads a partition.
     """
 
     announcement: Announcement | None = None
     use: SpaceUse | None = None
     troubles: _Troubles = ()
+    keeps_tasks: bool = False
 
 
 class Edition(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):

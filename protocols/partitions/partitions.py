@@ -77,6 +77,7 @@ from protocols.signals import (
     MemberUp,
     NeighboursChanged,
     ReplicaPeers,
+    TasksKept,
     TroubleNoted,
 )
 from protocols.versions import NEWEST_VERSION, ActiveVersion
@@ -89,6 +90,8 @@ LEADER_WAIT_NS = 300 * SECOND_NS
 
 EAGER_REPEATS, BYSTANDER_REPEATS = 3, 24
 """A bystander gets the first few repeats of an announcement, and then one in so many."""
+UNHEARD_NS = 10 * SECOND_NS
+"""For this long after a member has come up, its bulletin may still be on its way."""
 ANSWERS_PER_REPEAT = 16
 """At most about this many peers answer a repeated announcement, however large the mesh is."""
 
@@ -140,7 +143,7 @@ class Partitions:
         """How often the announcement has been repeated since it, or who needs it, last changed."""
         self._answers: dict[bytes, tuple[messages.Available, int, Instant]] = {}
         """The answer for each leader that is up, and for how many announcements it has held."""
-        self._is_stopping = False
+        self._is_stopping = self._keeps_tasks = False
         self._announcements = 0
         """How often an announcement has been due since the start."""
 
@@ -238,6 +241,12 @@ class Partitions:
     ) -> list[int]:
         """Return the partitions that need these peers for a majority, if `silent` ones are down."""
         return needing(peers, self._holders(), self._members, silent)
+
+    def keepers(self, now: Instant) -> set[bytes]:
+        """Return the members whose bulletins say that they keep tasks, or may not have come yet."""
+        found = {peer for peer, bulletin in self._bulletins.of_members() if bulletin.keeps_tasks}
+        found.update([peer for peer, it in self._members.up.items() if now < it.since + UNHEARD_NS])
+        return found
 
     def await_clocks(self) -> None:
         """Serve no partition of several voters until `ClocksJudged` confirms this peer's date."""
@@ -378,6 +387,9 @@ class Partitions:
             case TroubleNoted():
                 self.troubles.note(command.kind, command.detail, at)
                 self.troubles.review(self._routes.values(), at)
+                self._publish(now)
+            case TasksKept():
+                self._keeps_tasks = True
                 self._publish(now)
             case DamageMet():
                 self._find_damage(at)
@@ -903,6 +915,7 @@ class Partitions:
             messages.Announcement(self._known().founding, routes) if routes else None,
             self.space.to_publish(last.use),
             last.troubles if is_reworded else tuple(troubles.items()),
+            self._keeps_tasks,
         )
         bulletins.publish(bulletin, peers_of(routes), now)
 

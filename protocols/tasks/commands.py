@@ -148,6 +148,8 @@ class ListTasks(msgspec.Struct, frozen=True):
     histories: bool = False
     """Include all attempts of each task."""
     only: Selection | None = None
+    asks_all: bool = False
+    """Ask every member, and not only those that are known to keep tasks."""
 
 
 class RedriveTasks(msgspec.Struct, frozen=True):

@@ -1763,6 +1763,13 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     sources: SourcesField = ()
 
 
+class PartsElsewhere(Message, frozen=True, array_like=True, tag="tasks.parts-elsewhere"):
+    """A leader's answer to `PartsWanted` in a large mesh: the peer at which the task runs."""
+
+    request: CountField
+    peer: PeerIdField
+
+
 # Between an archiver's peer and the leader of a partition: `handlers/ended_runs.py`.
 
 FeedField = Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -1855,5 +1862,5 @@ KINDS = (
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, WorkReady, PostAnnounced,
-    *CHAIN_KINDS,
+    PartsElsewhere, *CHAIN_KINDS,
 )  # fmt: skip

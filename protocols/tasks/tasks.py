@@ -79,7 +79,7 @@ from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.scatter_gather import Surveys
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.rosters import ListWorkers, WorkersListed
-from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.leaders import Keepers, Leaders, no_keepers
 from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.rows import RowsOf, StandbyHas
 from protocols.tasks.skill_specs import Compile, KnownSkill, SkillSpec, fault_of
@@ -114,6 +114,7 @@ FOR_THE_WORKER = frozenset(
         commands.ReadParts,
         messages.PartsWanted,
         messages.PartsTold,
+        messages.PartsElsewhere,
     )
 )
 """These occur for every task, step or stream part and change no task, so they skip the leader."""
@@ -137,6 +138,7 @@ class Tasks:
         board: BoardView | None = None,
         lags: Lags | None = None,
         overlay: Overlay = NO_FORWARDING,
+        keepers: Keepers = no_keepers,
     ) -> None:
         """Create the machine of one peer.
 
@@ -155,12 +157,13 @@ class Tasks:
             board: reads that copy for reactions.
             lags: says how far the data for and from each peer is behind.
             overlay: says whether the mesh is so large that a peer talks to few of its members.
+            keepers: says which members of such a mesh may have tasks.
         """
         version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot, lags)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
-        self._leaders = leaders = Leaders(me, boot, catalogue, overlay)
+        self._leaders = leaders = Leaders(me, boot, catalogue, overlay, keepers)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, board)
         self._agent_breakers = AgentBreakers(catalogue, outbox)
@@ -168,7 +171,7 @@ class Tasks:
             me, boot, parameters, outbox, self._step_client, copy, board, self._agent_breakers
         )
         self._quoting = Quoting(boot, parameters.runs_age_ns, self._worker, outbox)
-        self._cache = Cache(me, boot, catalogue, outbox)
+        self._cache = Cache(me, boot, catalogue, leaders, outbox)
         self._leader = leader = TaskLeader(
             keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
             compile_schema, rng, self._may_submit,
@@ -192,7 +195,7 @@ class Tasks:
         self._requests = LeaderRequests(clients)
         self._surveys = Surveys(clients, self._lookups)
         self._streams = Streams(
-            me, catalogue, self._worker, store, leader.partitions, outbox, watches
+            me, catalogue, leaders, self._worker, store, leader.partitions, outbox, watches
         )
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._late_costs = LateCosts(catalogue, leaders, outbox)
@@ -1101,5 +1104,8 @@ class Tasks:
         messages.PartsWanted: lambda self, link, message, now: self._streams.wanted(
             link, message, now.monotonic_ns
         ),
-        messages.PartsTold: lambda self, link, message, now: self._streams.told(link, message),
+        messages.PartsTold: lambda self, link, message, now: self._streams.told(
+            link, message, now.monotonic_ns
+        ),
+        messages.PartsElsewhere: lambda self, link, message, now: self._streams.elsewhere(message),
     }

@@ -1,9 +1,9 @@
 """The result cache: equal calls of a skill share one execution across the mesh, even while it runs.
 
-A peer without a result asks all members whose credentials allow the skill. A member that has the
-result sends it, and one that is computing it tells the peer to wait. If two peers ask at the same
-time, the one with the higher id yields (after Ricart and Agrawala, 1981). A silent member is not
-waited for long, so the cache never blocks work.
+A peer without a result asks all members that may keep tasks (`Leaders.knowing`), if their
+credentials allow the skill. A member that has the result sends it, and one that is computing it
+tells the peer to wait. If two peers ask at the same time, the one with the higher id yields (after
+Ricart and Agrawala, 1981). A silent member is not waited for long, so the cache never blocks work.
 
 A key is in one of three states: asking, waiting (for another peer), or leading (a task here
 computes it). Leading a key has nothing to do with leading a partition.
@@ -33,6 +33,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import Task
@@ -98,7 +99,10 @@ class _Flight:
 class Cache(TimedPart):
     """The cached results of one peer, for all partitions that it leads and its local store."""
 
-    def __init__(self, me: bytes, boot: int, catalogue: Catalogue, outbox: TaskOutbox) -> None:
+    def __init__(
+        self, me: bytes, boot: int, catalogue: Catalogue, leaders: Leaders, outbox: TaskOutbox
+    ) -> None:
+        self._leaders = leaders
         self._me = me
         self._rounds = boot << 32
         self._catalogue = catalogue
@@ -224,7 +228,9 @@ class Cache(TimedPart):
         flight.state, flight.round, flight.tries = ASKING, self._rounds, 0
         first = next(iter(flight.tasks))
         skill = first.pool.skill
-        others = [] if first.is_kept else [it for it in self._catalogue.members if it != self._me]
+        others = (
+            [] if first.is_kept else [it for it in self._leaders.knowing(now) if it != self._me]
+        )
         flight.unanswered = {peer: None for peer in others if self._catalogue.may_host(peer, skill)}
         self._send(key, flight, now)
 

@@ -11,6 +11,7 @@ from itertools import chain
 import msgspec
 
 from protocols.machine import Now
+from protocols.signals import TasksKept
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
@@ -61,6 +62,7 @@ class LocalTasks(Part):
         self._interrupted = interrupted
         self._watchers = watchers
         self._outbox = context.outbox
+        self._has_kept = False
 
     # What has happened.
 
@@ -79,6 +81,8 @@ class LocalTasks(Part):
             elif not is_awaited or envelope.is_workflow:
                 self._promotion.want([task for task, _ in tasks])
         if recorded:
+            if not self._has_kept:
+                self._note_kept()
             self._outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
 
     def resubmitted(self, task: Task) -> Iterable[Task]:
@@ -133,6 +137,8 @@ class LocalTasks(Part):
     def restored(self, tasks: Sequence[Task], now: Now) -> None:
         """Decide again which restored tasks to replicate, as the journal does not record it."""
         self._shelves.weigh_again(tasks, self._store.tasks)
+        if tasks or self.count_moving():
+            self._note_kept()
         for task in tasks:
             began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
             is_wanted = task.state in UNFINISHED or began_here
@@ -140,6 +146,13 @@ class LocalTasks(Part):
                 self._promotion.want_later(task)
             elif task.state in UNFINISHED:
                 self._promotion.awaited((task.id,), now.monotonic_ns)
+
+    def _note_kept(self) -> None:
+        """Tell the members, once, that lists and lookups have to ask this peer."""
+        if not self._has_kept:
+            self._has_kept, mark = True, self._outbox.mark()
+            self._outbox.emit(TasksKept())
+            self._outbox.rests_on(mark)
 
     # What a part needs.
 
@@ -241,6 +254,7 @@ class LocalTasks(Part):
 
         An ended local call is replaced only when somebody asks for it.
         """
+        self._note_kept()  # Calls on the fast path and cached results outlast the leadership.
         for task in self._tasks() if self._partitions.by_number[partition].index.exists else ():
             if task.state in UNFINISHED and self._leaders.partition_of(task.id) == partition:
                 self._partitions.page_in(task.id, partition, now)

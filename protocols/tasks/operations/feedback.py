@@ -52,8 +52,7 @@ class Feedback:
     def __init__(
         self, context: LeaderContext, gate: Gate, local: LocalStore, records: AgentRecords
     ) -> None:
-        self._me = context.me
-        self._catalogue = context.catalogue
+        self._leaders = context.leaders
         self._store = context.store
         self._local = local
         self._gate = gate
@@ -96,7 +95,7 @@ class Feedback:
                 event = ScoreCommitted(envelope.skill, envelope.version, score, previous)
                 self._outbox.emit_about(task, event)
         if not wanted.is_dry_run and scores[source].is_bad:
-            self._drop_from_cache(task)
+            self._drop_from_cache(task, now)
         category = claim.category
         if claim.agent:
             record = self._records.of(envelope.skill, envelope.version, claim.agent)
@@ -126,10 +125,10 @@ class Feedback:
         before = (cause.after,) if cause is not None and cause.after else ()
         return (*placed, *before, *by_skill.values())
 
-    def _drop_from_cache(self, task: Task) -> None:
+    def _drop_from_cache(self, task: Task, now: Now) -> None:
         if task.bounds.skill.cache_ms and task.account.digest:
             kept = (kept_key(task.account.digest),) if is_voting(task.envelope) else ()
-            for member in dict.fromkeys((self._me, *self._catalogue.members)):
+            for member in self._leaders.knowing(now.monotonic_ns):
                 self._outbox.send(member, TasksErased((), (key_of(task), *kept)))
 
     def _first(self, task: Task, wanted: FeedbackWanted, claim: Claim, now: Now) -> Score:

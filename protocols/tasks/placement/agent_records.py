@@ -4,9 +4,10 @@ A leader adds what it sees to its own `Share` of a record, and writes that to th
 batches. A record is the sum of all shares, so it outlasts any leader. What is known of an agent's
 single hosts stays in this leader's memory.
 
-A share is written within a second, or at once after a failure or a score. A leader loads a record
-when it first ranks its agent, and reads a share again after it has changed. The counts of attempts
-and scores are Lamport clocks, which travel in the shares. Shares of peers with a hosting limit are
+A share is written within a second, or at once after a failure or a score. Every member gets each
+write, so both pauses grow with the mesh, to at most ten times as long. A leader loads a record when
+it first ranks its agent, and reads a share again after it has changed. The counts of attempts and
+scores are Lamport clocks, which travel in the shares. Shares of peers with a hosting limit are
 ignored.
 """
 
@@ -53,6 +54,7 @@ HOSTS_LIMIT = 256
 """How many hosts of an agent are told apart. The one that was seen first is forgotten."""
 SHARES_LIMIT = 1024
 WRITE_NS, URGENT_NS = SECOND_NS, 20 * MILLISECOND_NS
+MEMBERS_PER_PAUSE, PAUSES_LIMIT = 16, 10
 """The pause between two batches of shares, and that before one with a failure or a score."""
 BATCH, BATCH_BYTES = 16, 32 * 1024
 READING_MS, READING_TICKS = 1000, 8
@@ -377,7 +379,8 @@ class AgentRecords(TimedPart):
         if self._board is not None:
             self._unwritten[record] = None
             since = now.monotonic_ns if pause_ns == WRITE_NS else self._written_at
-            self.due = min(self.due, max(now.monotonic_ns, since + pause_ns))
+            pauses = min(1 + len(self._catalogue.members) // MEMBERS_PER_PAUSE, PAUSES_LIMIT)
+            self.due = min(self.due, max(now.monotonic_ns, since + pauses * pause_ns))
 
     def rewrite(self, keys: tuple[str, ...], now: Now) -> None:
         """Schedule another write of the agents' statistics that the blackboard has refused."""

@@ -2,7 +2,8 @@
 
 A skill gets a `Market` when a host mentions a price, or a caller sets a limit. While its tasks are
 queued, all its hosts are asked once a second. That renews the subscription under which they report
-changes at once, and makes up for a report that was lost. Nothing here is stored.
+changes at once, and makes up for a report that was lost. If a skill has many hosts, and the tasks
+set no limit, they are asked less often, down to every ten seconds. Nothing here is stored.
 """
 
 from collections import deque
@@ -36,6 +37,8 @@ from protocols.tasks.skills.adverts import eligible
 Skill = tuple[str, str]
 MARKETS_LIMIT = 1024
 ASK_EVERY_NS = SECOND_NS
+ASKED_AT_ONCE, ASK_PAUSES_LIMIT = 16, 10
+"""The pause between two questions grows by `ASK_EVERY_NS` for so many hosts, so many times."""
 ANSWER_NS = 250 * MILLISECOND_NS
 """How long tasks wait for the first list of a host."""
 REPEAT_NS = 60 * MILLISECOND_NS
@@ -51,7 +54,7 @@ class Market:
         self.lists: dict[bytes, tuple[int, PricesListed]] = {}
         self.is_priced = False
         self.revision = 0
-        self.ask_at = self.repeat_at = 0
+        self.ask_at = self.repeat_at = self.renew_at = 0
         self.awaited: dict[bytes, int] = {}
         """Until when tasks wait for each host whose prices are not known."""
         self.vanished: deque[tuple[int, Seller]] = deque(maxlen=VANISHED_LIMIT)
@@ -79,6 +82,7 @@ class PriceBook(Part):
 
     def __init__(self, context: LeaderContext, absent: AbsentHosts, records: AgentRecords) -> None:
         self._catalogue = context.catalogue
+        self._leaders = context.leaders
         self._absent = absent
         self.records = records
         self._outbox = context.outbox
@@ -126,8 +130,12 @@ class PriceBook(Part):
         market.awaited.update(dict.fromkeys(asked, now + ANSWER_NS))
         if now >= market.repeat_at:
             asked = [peer for peer in unknown if now < market.awaited[peer]]
-        if now >= market.ask_at:
-            asked, market.ask_at = hosts, now + ASK_EVERY_NS
+        # Only fresh prices can show that a limit is hopeless.
+        pauses = 0 if pool.band else min(len(hosts) // ASKED_AT_ONCE, ASK_PAUSES_LIMIT - 1)
+        if now >= market.ask_at or (pool.band and now >= market.renew_at):
+            market.ask_at = now + ASK_EVERY_NS
+            if not pauses or now >= market.renew_at + pauses * ASK_EVERY_NS:
+                asked, market.renew_at = hosts, market.ask_at
         if asked:
             held = market.lists
             serials = {peer: held[peer][1].serial for peer in asked if peer in held}
@@ -225,7 +233,10 @@ class PriceBook(Part):
         for market in self.markets.values():
             if peer in market.lists and market.lists[peer][1].serial[0] != member.boot:
                 market.lists[peer] = (-NEVER, market.lists[peer][1])
-            market.ask_at = min(market.ask_at, mono)
+            if self._leaders.asks_few:
+                market.awaited.pop(peer, None)  # Only this member is asked, if it has no list here.
+            else:
+                market.ask_at = min(market.ask_at, mono)
 
     def forget_peer(self, peer: bytes) -> None:
         """Drop a peer's prices."""

@@ -7,6 +7,9 @@ have not. A partition also counts as missing in a round in which a member is sen
 redrive is asked for again only if all members have answered, and only for the tasks that it names
 and that none of them had. If an answer is missing, no refusal of a redrive is certain.
 
+In a large mesh, a list asks only the members that may keep tasks (`Leaders.knowing`). So does the
+search for one question, which goes on to all members if it finds nothing.
+
 The peer repeats a read for up to 5 s while a partition is missing or tasks are on their way to it.
 """
 
@@ -95,6 +98,7 @@ class _Survey(Request):
     Attributes:
         waiting: The members that have not answered in this round, and how many tasks each has told.
         absentees: The peers that cannot be asked, if the survey is for one question.
+        asks_all: Every member is asked, also in a large mesh.
         covered: The partitions whose leaders have answered.
         importing: The partitions that members were sending tasks to in this round.
         left: How many more tasks or questions each member has than it has told.
@@ -111,6 +115,10 @@ class _Survey(Request):
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
         self.absentees = absentees
+        self.asks_all = isinstance(command, RedriveTasks) or (
+            isinstance(command, ListTasks) and command.asks_all
+        )
+        self.has_asked_all = False
         self.covered: set[int] = set()
         self.importing: set[int] = set()
         self.views: dict[str, TaskView] = {}
@@ -187,7 +195,9 @@ class Surveys(Part):
             if is_electing and not self._leaders.are_all_reachable(now) and self._waits(survey):
                 self._resender.schedule(survey, now + SOON_NS)
                 return
-            survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
+            asked = self._catalogue.everybody() if survey.asks_all else self._leaders.knowing(now)
+            survey.waiting = dict.fromkeys(asked, 0)
+            survey.has_asked_all = len(asked) > len(self._catalogue.members)
             survey.searched_to.clear()
             if _question_of(survey.command):
                 survey.absentees.members_asked()
@@ -196,7 +206,9 @@ class Surveys(Part):
             survey.covered -= survey.importing
             survey.importing.clear()
             may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
-            if self._has_next_redrive(survey):
+            is_missed = bool(_question_of(survey.command)) and not survey.has_asked_all
+            survey.asks_all |= is_missed
+            if is_missed or self._has_next_redrive(survey):
                 survey.covered.clear()
                 self._resender.set_end(survey, NEVER)
                 self._renumber(survey)

@@ -3,7 +3,7 @@
 What is known here is a hint. Asking the wrong peer costs a redirect, and never a wrong answer.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable
 
 from protocols.machine import SECOND_NS, Now
 from protocols.neighbours import NO_FORWARDING, Overlay
@@ -36,6 +36,14 @@ HEARD_NS = SECOND_NS // 4
 TERM_BITS = 24
 """A recovery starts a new generation, whose terms rank above all terms of earlier ones."""
 
+Keepers = Callable[[int], Container[bytes]]
+"""Returns the members that may keep tasks or cached results at an instant, in a large mesh."""
+
+
+def no_keepers(now: int) -> Container[bytes]:
+    """Stand in for the bulletins of a mesh that does not forward."""
+    return ()
+
 
 class Leaders(Part):
     """This peer's routing table: each partition's leader and replicas, and their disk space.
@@ -47,8 +55,14 @@ class Leaders(Part):
     """
 
     def __init__(
-        self, me: bytes, boot: int, catalogue: Catalogue, overlay: Overlay = NO_FORWARDING
+        self,
+        me: bytes,
+        boot: int,
+        catalogue: Catalogue,
+        overlay: Overlay = NO_FORWARDING,
+        keepers: Keepers = no_keepers,
     ) -> None:
+        self._keepers = keepers
         self._overlay = overlay
         self._me = me
         self._boot = boot
@@ -183,6 +197,21 @@ class Leaders(Part):
         found = dict.fromkeys([self.of(partition, NEVER) for partition in range(self.count)])
         return [leader for leader in found if leader]
 
+    def knowing(self, now: int) -> tuple[bytes, ...]:
+        """Return this peer, and the live members that may have any task or cached result.
+
+        In a large mesh, these are the leaders and the members that say so. While a partition has
+        no leader, any member may just have begun to keep the tasks of its clients.
+        """
+        everybody = self._catalogue.everybody()
+        if not (self.asks_few and self.count):
+            return everybody
+        leaders = {self.of(partition, now) for partition in range(self.count)}
+        if b"" in leaders:
+            return everybody
+        keepers = self._keepers(now)
+        return tuple([it for it in everybody if it in keepers or it in leaders or it == self._me])
+
     def serving(self, member: bytes) -> tuple[bytes, bool]:
         """Return the one leader that looks after a member, and whether it only stands in.
 
@@ -214,14 +243,14 @@ class Leaders(Part):
         may_roam = self._may_roam(task)
         return [p for p in self._catalogue.everybody() if may_roam or self._is_named(p, task)]
 
-    def others(self, task: str) -> list[bytes]:
+    def others(self, task: str, now: int) -> list[bytes]:
         """Return the live peers that a task's id does not name, but which may have it locally.
 
         They are asked after the keepers, before the task is reported as unknown.
 
         A call stays where it ended, also if its partition has gained voters since (`_may_roam`).
         """
-        peers = self._catalogue.everybody() if self._has_hint(task) else ()
+        peers = self.knowing(now) if self._has_hint(task) else ()
         return [peer for peer in peers if not self._is_named(peer, task)]
 
     def absent_keepers(self, task: str) -> list[bytes]:

@@ -7,7 +7,7 @@ there, which are called its keepers (`ids.py`).
     the peer that last had it       the leader
     the leader of its partition     the partition that has claimed the id, if one has; or else
                                     the keepers that have not been asked; or else
-                                    the other members that have not been asked; or else it ends
+                                    the other members that may keep tasks; or else it ends
     keepers, or other members       the leader, because the task may have been imported meanwhile
 
 So the leader has the last word. Questions carry growing numbers, and a denial counts only if it was
@@ -20,6 +20,7 @@ that lacks the task names the keepers that it knows.
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Generic, TypeVar
 
 from protocols.tasks.ids import was_drawn_for_local_store
@@ -241,7 +242,7 @@ class Locator(Generic[S]):
         """Extend a search to the local stores not asked yet. Return False if none is left."""
         stores = search.stores
         assert stores is not None, "the leader has denied it"
-        for candidates in (self._leaders.keepers, self._leaders.others):
+        for candidates in (self._leaders.keepers, partial(self._leaders.others, now=now)):
             if peers := [peer for peer in candidates(search.task) if peer not in stores.asked]:
                 stores.asked.update(peers)
                 stores.silent |= dict.fromkeys(peers)

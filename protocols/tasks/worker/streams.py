@@ -5,6 +5,9 @@ only, except that a workflow's leader stores them when an attempt is suspended o
 reader's peer first asks all members, and after that the one that answered. A request waits there
 for new parts, and the reader is answered after `WAIT_NS` at most.
 
+In a large mesh, the first request goes only to the members that may keep tasks. The task's leader
+answers with the peer at which it runs, at once or when it has started.
+
 A stand-in has no parts, and neither has a call that an actor's running turn has read. Its leader
 redirects the reader's peer, by an answer without parts that names the task which has them.
 
@@ -14,26 +17,37 @@ Invariants:
 
 import msgspec
 
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.sources import Sources
 from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.events import PartsRead
-from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    INPUT_LIMIT,
+    PartsElsewhere,
+    PartsTold,
+    PartsWanted,
+)
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import FINISHED, Task
 from protocols.tasks.stored.reading import peek_anywhere
 from protocols.tasks.worker.worker import Worker
 
 WAIT_NS = SECOND_NS
 LOOK_NS = WAIT_NS // 4
+START_LOOK_NS = 10 * MILLISECOND_NS
+"""A leader's first pause before it looks whether a task that is read has started. Pauses double."""
+SOURCES_LIMIT = 4
+"""The peers that one read asks because leaders have named them."""
 STREAMS_BYTES = 64 * 1024 * 1024
 """The maximum size of the parts at one peer. Readers get any further parts with the result."""
 PART_BYTES = 64
@@ -64,6 +78,7 @@ class _Read(msgspec.Struct):
     wanted: PartsWanted
     until: int
     redirects: int = 0
+    sources: list[bytes] = []
 
 
 class Streams(TimedPart):
@@ -76,6 +91,7 @@ class Streams(TimedPart):
         self,
         me: bytes,
         catalogue: Catalogue,
+        leaders: Leaders,
         worker: Worker,
         store: ResidentTasks,
         partitions: LedPartitions,
@@ -86,6 +102,7 @@ class Streams(TimedPart):
         self._partitions = partitions
         self._me = me
         self._catalogue = catalogue
+        self._leaders = leaders
         self._worker = worker
         self._store = store
         self._outbox = outbox
@@ -97,7 +114,9 @@ class Streams(TimedPart):
         self._reading: dict[int, _Read] = {}
         self._redirects: dict[str, str] = {}
         """Where tasks were redirected to. Over `READERS_LIMIT`, the oldest is evicted."""
-        self.due = NEVER
+        self._unstarted: list[tuple[bytes, PartsWanted, int]] = []
+        """The waiting requests whose tasks are led here and do not run, with when each came."""
+        self._start_due = self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
         """Store the parts that a handler has yielded, and answer the waiting requests.
@@ -143,18 +162,47 @@ class Streams(TimedPart):
         task = command.wanted.task
         read = self._reading[command.wanted.request] = _Read(task, command.wanted, now + WAIT_NS)
         self.due = min(self.due, now + LOOK_NS)
-        self._ask(read, self._redirects.get(task, task), command.source)
+        self._ask(read, self._redirects.get(task, task), now, command.source)
 
-    def _ask(self, read: _Read, task: str, source: bytes = b"") -> None:
+    def _ask(self, read: _Read, task: str, now: int, source: bytes = b"") -> None:
         read.wanted = msgspec.structs.replace(read.wanted, task=task)
-        peers = dict.fromkeys((self._me, *self._catalogue.members))
-        for peer in (source,) if source in peers else peers:
+        is_known = source and self._catalogue.is_here(source)
+        read.sources = []
+        for peer in (source,) if is_known else self._leaders.knowing(now):
+            self._outbox.send(peer, read.wanted, prompt=True)
+
+    def elsewhere(self, message: PartsElsewhere) -> None:
+        """Ask the peer at which a leader says that a task runs."""
+        read, peer = self._reading.get(message.request), message.peer
+        if read is None or peer in read.sources or len(read.sources) >= SOURCES_LIMIT:
+            return
+        if self._catalogue.is_here(peer):
+            read.sources.append(peer)
             self._outbox.send(peer, read.wanted, prompt=True)
 
     def wanted(self, link: bytes, message: PartsWanted, now: int) -> None:
         """Answer a peer's request for parts, or keep the request in case parts arrive here."""
         self.due = min(self.due, now + LOOK_NS)
         self._answer(link, message, now + WAIT_NS + LOOK_NS)
+        if self._leaders.asks_few and not self._name_source(link, message):
+            self._await_start(link, message, now, now)
+
+    def _name_source(self, link: bytes, message: PartsWanted) -> bool:
+        """Tell a reader where a task that is led here runs. Return False if it has yet to start."""
+        if message.task in self._sources:
+            return True
+        task = self._led_here(message.task)
+        if task is None or task.state in FINISHED:
+            return True
+        if task.current is not None and task.current.peer != self._me:
+            self._outbox.send(link, PartsElsewhere(message.request, task.current.peer), prompt=True)
+        return task.current is not None
+
+    def _await_start(self, link: bytes, message: PartsWanted, since: int, now: int) -> None:
+        if now < since + WAIT_NS and len(self._unstarted) < READERS_LIMIT:
+            self._unstarted.append((link, message, since))
+            self._start_due = min(self._start_due, now + max(START_LOOK_NS, now - since))
+            self.due = min(self.due, self._start_due)
 
     def _answer(self, link: bytes, message: PartsWanted, until: int) -> None:
         task = self._led_here(message.task)
@@ -190,7 +238,7 @@ class Streams(TimedPart):
             task = peeked.task
         return task
 
-    def told(self, link: bytes, message: PartsTold) -> None:
+    def told(self, link: bytes, message: PartsTold, now: int) -> None:
         """Pass the parts that a peer has sent to their reader, or follow a redirect."""
         read = self._reading.get(message.request)
         if read is None:
@@ -201,7 +249,7 @@ class Streams(TimedPart):
                 self._redirects[read.task] = message.task
                 if len(self._redirects) > READERS_LIMIT:
                     del self._redirects[next(iter(self._redirects))]
-                self._ask(read, message.task)
+                self._ask(read, message.task, now)
             return
         if not message.parts:
             return  # It repeats the redirect.
@@ -222,6 +270,12 @@ class Streams(TimedPart):
         mono = now.monotonic_ns
         if self.due > mono:
             return
+        unstarted, self._unstarted, self._start_due = self._unstarted, [], NEVER
+        for link, message, since in unstarted:
+            # Only a task in memory can have started.
+            led = self._store.tasks.get(message.task)
+            if led is None or led.current is None or not self._name_source(link, message):
+                self._await_start(link, message, since, mono)
         for task, source in tuple(self._sources.items()):
             if self._worker.running(task, source.attempt) is None:
                 self._drop(task)
@@ -235,6 +289,7 @@ class Streams(TimedPart):
         }
         self._waiting_count = sum(map(len, self._waiting.values()))
         self.due = mono + LOOK_NS if self._sources or self._reading or self._waiting else NEVER
+        self.due = min(self.due, self._start_due)
 
     def check(self) -> None:
         """Assert that the buffered stream items and the waiting requests are within limits."""

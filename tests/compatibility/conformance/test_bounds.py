@@ -20,7 +20,7 @@ from protocols.tasks.bounds import (
 )
 from protocols.tasks.limits.balances import Balance
 from protocols.tasks.limits.rates import Entries
-from protocols.tasks.messages import CacheTold, CacheWanted, PartsTold, PartsWanted
+from protocols.tasks.messages import CacheTold, CacheWanted, PartsElsewhere, PartsTold, PartsWanted
 from protocols.tasks.options import StatedOptions
 from protocols.tasks.records import AccountsRecorded, Envelope
 from protocols.tasks.state.schedule import Schedule
@@ -110,6 +110,10 @@ FROZEN = [
     (
         PartsTold(request=1, task="t", attempt=2, take=3, first=4, parts=(SEVEN,), is_replay=True),
         "99b07461736b732e70617274732d746f6c6401a1740203049107c390",
+    ),
+    (
+        PartsElsewhere(request=1, peer=b"p" * 32),
+        "93b57461736b732e70617274732d656c7365776865726501c420" + "70" * 32,
     ),
     (
         StatedOptions(timeout=False, retries=True, backoff=False, requires=("eu",)),

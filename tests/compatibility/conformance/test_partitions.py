@@ -223,9 +223,10 @@ FROZEN = [
             announcement=messages.Announcement(FOUNDING, ()),
             use=SpaceUse("full", 1, 2, is_quota=True),
             troubles=(("k", "d"),),
+            keeps_tasks=True,
         ),
-        "93 93b7706172746974696f6e732e616e6e6f756e63656d656e7493c410 {D} 100390 "
-        "94a466756c6c0102c3 9192a16ba164",
+        "94 93b7706172746974696f6e732e616e6e6f756e63656d656e7493c410 {D} 100390 "
+        "94a466756c6c0102c3 9192a16ba164 c3",
     ),
     (
         messages.SignedBulletin(edition=EDITION, body=b"b", signature=PEER * 2),

@@ -179,7 +179,7 @@ class ErasureService:
 
     async def _list(self, limit: int, only: Selection) -> TasksListed:
         return await self._lists.ask(
-            partial(ListTasks, limit=limit, histories=bool(only.run), only=only)
+            partial(ListTasks, limit=limit, histories=bool(only.run), only=only, asks_all=True)
         )
 
     async def _chains_selected(self, asked: _Erase) -> list[str]:

@@ -12,6 +12,8 @@ from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.messages import PartsTold, PartsWanted
 from protocols.tasks.worker import streams
 
+ALONE = SimpleNamespace(asks_few=False, knowing=lambda now: (b"me",))
+
 
 @pytest.fixture
 def outbox():
@@ -20,7 +22,7 @@ def outbox():
 
 @pytest.fixture
 def peer(outbox):
-    return streams.Streams(b"me", SimpleNamespace(members=()), None, None, None, outbox, Mock())
+    return streams.Streams(b"me", None, ALONE, None, None, None, outbox, Mock())
 
 
 def read(peer, request, task):
@@ -28,7 +30,7 @@ def read(peer, request, task):
 
 
 def tell(peer, request, task, *parts):
-    peer.told(b"other", PartsTold(request, task, 0, 0, 0, parts, False))
+    peer.told(b"other", PartsTold(request, task, 0, 0, 0, parts, False), 0)
 
 
 def asked(outbox):
@@ -57,7 +59,9 @@ def test_only_the_newest_redirects_are_remembered(peer, outbox, monkeypatch):
 def test_a_batch_is_one_answer_and_ends_before_a_part_that_is_not_kept(outbox, monkeypatch, bad):
     monkeypatch.setattr(streams, "STREAMS_BYTES", 2000)
     no_disk, one = None, Raw(b"\x01")
-    peer = streams.Streams(b"me", None, Mock(), SimpleNamespace(tasks={}), no_disk, outbox, Mock())
+    peer = streams.Streams(
+        b"me", None, ALONE, Mock(), SimpleNamespace(tasks={}), no_disk, outbox, Mock()
+    )
     peer.add(AddPart("a", 1, 0, one), 0)
     peer.wanted(b"other", PartsWanted(1, "a", 1, 1, 1), 0)
     peer.add(AddPart("a", 1, 1, one, following=(one, Raw(bad), one)), 0)
