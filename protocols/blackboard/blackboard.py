@@ -746,6 +746,7 @@ class Blackboard:
         self._exchange.forget_departed()
         self._replay(journal)
         self._store.restored()
+        self._roster.restored(self._write_behind.written_ms)
         self._policies.take_remasked(
             self.replica.changed, now.wall_ns // MILLISECOND_NS, is_rights_new=True
         )

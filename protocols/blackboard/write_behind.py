@@ -100,6 +100,11 @@ class WriteBehind:
         return self._waiting_bytes if self._summary is not None else 0
 
     @property
+    def written_ms(self) -> int:
+        """About when the last write to the store began, as its number shows, or 0 if none has."""
+        return self._newest
+
+    @property
     def _waiting_bytes(self) -> int:
         return max(self._rows.recent.size, self._uncovered_bytes)
 

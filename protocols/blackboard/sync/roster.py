@@ -65,6 +65,10 @@ class Roster:
         self.met: dict[bytes, int] = {}
         self._stopped: dict[bytes, MemberStopped] = {}
         self._drained: dict[bytes, None] = {}
+        self._unseen: dict[bytes, None] = {}
+        """The peers that were members before this peer's restart, and have not come up since."""
+        self._active_ms = 0
+        """When this peer's blackboard last changed before that restart, or 0 if that is unknown."""
         self._met_at: Instant = 0
         """When this peer last went from having no live member to having one."""
 
@@ -75,6 +79,7 @@ class Roster:
         if peer in self._stopped:
             self._forget(peer)
         self._drained.pop(peer, None)
+        self._unseen.pop(peer, None)
         if len(self._members) == 1:
             self._met_at = now.monotonic_ns
         if self.met.get(peer):
@@ -140,9 +145,12 @@ class Roster:
         """Return the members, and the other peers that may return."""
         return [peer for peer in self.met if self._may_return(peer, now)]
 
+    def _oldest_ms(self, now: Now) -> int:
+        return now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
+
     def _recent(self, returning: list[bytes], now: Now) -> list[bytes]:
         """Return the members, and those of `returning` that are not overdue."""
-        oldest = now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
+        oldest = self._oldest_ms(now)
         recent = (peer for peer in returning if not 0 < self.met[peer] < oldest)
         return list(dict.fromkeys((*self._members, *recent)))
 
@@ -159,18 +167,20 @@ class Roster:
     def f_plus_one(self, now: Now) -> int:
         """Return how many members must agree on a reset, so that at least one of them is honest.
 
-        A peer that was cut off for longer than the horizon takes all others for overdue. So for
-        `reunion_ns` it counts all peers that may return. Otherwise the first peer that it meets
-        would decide alone.
+        A peer that was cut off or down for longer than the horizon takes all others for overdue, as
+        most may be gone for good. But for `reunion_ns` it counts all peers that may return.
+        Otherwise the first peer that it meets would decide alone.
         """
         counted = self.returning(now)
         if now.monotonic_ns - self._met_at >= self._parameters.reunion_ns:
             counted = self._recent(counted, now)
+            if 0 < self._active_ms < self._oldest_ms(now):
+                counted = [peer for peer in counted if peer not in self._unseen]
         return tolerated(len({*self._members, *counted}) + 1) + 1
 
     def stopped(self, now: Now) -> list[MemberStopped]:
         """Return the stopped members, after forgetting revoked and long-gone ones."""
-        oldest = now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
+        oldest = self._oldest_ms(now)
         self._stopped = {
             peer: stop
             for peer, stop in self._stopped.items()
@@ -200,6 +210,12 @@ class Roster:
             case FrontierForgotten():
                 self.met.pop(record.peer, None)
                 self._stopped.pop(record.peer, None)
+                self._unseen.pop(record.peer, None)
+
+    def restored(self, active_ms: int) -> None:
+        """Finish a replay. `active_ms` is the time of the last write to the store, or 0."""
+        self._active_ms = active_ms
+        self._unseen = {peer: None for peer, absent_ms in self.met.items() if not absent_ms}
 
     def check(self) -> None:
         """Assert the invariant stated in the module docstring."""

@@ -141,18 +141,22 @@ class Tally:
     def floors_above(self, members: Collection[bytes]) -> Agreement:
         """Return the agreement of the members that have collected ops which this peer lacks."""
         mine = self._store.chains.prefixes()
-        peers = tuple(
-            peer
+        self._above = {
+            peer: (chain, last)
             for peer, (chain, last) in self._above.items()
             if peer in members and mine.get(chain, 0) < last
-        )
-        return Agreement(peers, self._vector, self._floor)
+        }
+        return Agreement(tuple(self._above), self._vector, self._floor)
 
     def sharing(self, live: bytes, members: Collection[bytes]) -> Agreement:
         """Return the agreement of the members that have this checksum at this peer's vector."""
         known, _ = self._refresh()
         peers = tuple(peer for peer, its in self._lives.items() if its == live and peer in members)
         return Agreement(peers, prefixes_of(known), self._floor_of_others or {})
+
+    def without_checksum(self, members: Collection[bytes]) -> int:
+        """Return how many members have stated no checksum at this peer's vector."""
+        return sum(peer not in self._lives for peer in members)
 
 
 class _Inquiry(msgspec.Struct):
@@ -208,14 +212,14 @@ class Statements:
     def outvoting(self, link: bytes, live: bytes, now: Now) -> Agreement | None:
         """Return f + 1 members with this peer's vector and the checksum `live`, `link` among them.
 
-        They must outnumber the peers that share this peer's checksum, together with all that were
-        not asked. If there are none so far, ask for statements.
+        They must outnumber the peers that share this peer's checksum, together with all that may
+        yet turn out to. If there are none so far, ask for statements.
         """
         tally, members = self._tally(now), self._members
         found, needed = tally.sharing(live, members), self._roster.f_plus_one(now)
         with_me = 1 + len(tally.sharing(self._store.live_digest(), members).peers)
         if self._inquiry is not None:
-            with_me += sum(peer not in self._inquiry.asked for peer in members)
+            with_me += tally.without_checksum(members)
         if link in found.peers and len(found.peers) >= max(needed, with_me + 1):
             return found
         self._inquire(link, max(needed, (len(members) + 1) // 2 + 1), now.monotonic_ns)

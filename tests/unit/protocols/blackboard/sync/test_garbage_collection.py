@@ -319,6 +319,29 @@ def test_who_returns_to_what_is_left_of_its_mesh_is_reset_to_it(gone: str) -> No
     assert boards.value(late, "b") == 2
 
 
+def test_who_was_down_while_most_of_its_mesh_left_is_reset_to_the_rest() -> None:
+    boards = Boards(10, BoardParameters(horizon_ms=200_000, frontier_interval_ns=SECOND_NS))
+    one, two, late, *others = boards.peers
+    boards.put(one, "a", 1)
+    boards.wait(10)
+    disk, image = list(late.disk), late.store.copy()
+    for gone in (late, *others):
+        boards.part(gone)
+    boards.peers = [one, two]
+    for peer in boards.peers:
+        for gone in others:
+            boards.tell(peer, down(gone.peer, "left"))
+    boards.write(one, Edit("default/a", "delete"))
+    boards.wait(220)
+    assert not list(one.board.replica.live())
+    late.store.restore(image)
+    late.restart(boards.now, disk)
+    boards.peers.append(late)
+    boards.meet(*boards.peers)
+    boards.wait(100)
+    assert boards.value(late, "a") is None
+
+
 def test_who_returns_after_the_horizon_is_not_reset_by_the_first_that_it_meets() -> None:
     boards = Boards(5)
     one, late, liar, *_ = boards.peers

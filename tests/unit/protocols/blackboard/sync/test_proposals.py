@@ -312,6 +312,23 @@ def test_a_reset_in_a_large_mesh_takes_f_plus_one_of_all_members_and_asks_few_mo
     assert 8 <= len(reset.agreed_by) <= len(set(asked)) <= 12
 
 
+def test_a_minority_that_answers_first_does_not_outvote_a_peers_checksum():
+    boards = Boards(5)
+    one, *minority, _, _ = boards.peers
+    boards.put(one, "a", 1)
+    boards.wait(2)
+    vector, empty, said = one.board.digest().vector, bytes(16), []
+    for peer in minority:
+        body = encode(Frontier(peer.peer, 1, vector, (), empty))
+        shown = FrontierShown(body, peer.keyring.sign(FRONTIER_DOMAIN, body))
+        said += [(peer, BoardDigest(vector, (), empty)), (peer, shown)]
+    boards.loses = lambda _, __, message: isinstance(message, AskStatement)
+    for peer, message in said * 2:
+        say(boards, peer, one, message)
+        boards.wait(0.1)
+    assert not told(one, PeerReset)
+
+
 def test_lying_neighbours_reset_nobody_and_cause_few_questions():
     boards = in_a_line(16, PATIENT)
     victim, *liars = boards.peers[:3]
