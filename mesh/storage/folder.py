@@ -55,6 +55,7 @@ from mesh.local.ipc.discovery import (
     runtime_place,
     runtime_roots,
 )
+from mesh.local.wording.peer_names import peer_names
 from mesh.storage.files import (
     PRIVATE_FILE,
     PRIVATE_FOLDER,
@@ -249,7 +250,7 @@ class MeshFolder:
         for entry in peers:
             if entry.name == name:
                 return entry
-        known = ", ".join(entry.name for entry in peers) or "none"
+        known = peer_names(entry.name for entry in peers) or "none"
         raise ConfigurationError(
             f"{self.path} has no peer {name!r}; it has: {known}. "
             "For a peer on another host, run the command there"

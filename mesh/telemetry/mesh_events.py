@@ -1,7 +1,7 @@
 """Searches the event logs of a whole mesh: local files directly, and others through a peer."""
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -11,6 +11,7 @@ import msgspec
 
 from mesh.local.ipc.discovery import read_mesh, sockets
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.wording.peer_names import FEW, peer_names
 from mesh.storage.events.event_filter import EventFilter
 from mesh.telemetry import reading
 from mesh.telemetry.event_text import Names
@@ -29,24 +30,34 @@ class MeshEvents:
     Args:
         folder: The mesh folder.
         warn: Is told once about each peer whose events cannot be read.
+        among: The names of the only peers on other hosts that are asked, or None for all.
 
     Attributes:
         peers: The names of the peers of all hosts, by their ids.
     """
 
-    def __init__(self, folder: Path, warn: Callable[[str], None] = lambda text: None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        warn: Callable[[str], None] = lambda text: None,
+        among: Collection[str] | None = None,
+    ) -> None:
         self.folder = folder
         self._warn = warn
         self.peers = {entry.id: entry.name for entry in read_mesh(folder).peers}
         self._others: list[str] = []
         self._missing: set[str] = set()
+        self._unsaid: dict[str, list[str]] = {}
         for member in self._members():
             if member["id"] not in self.peers:
                 self.peers[member["id"]] = member["name"]
+                if among is not None and member["name"] not in among:
+                    continue
                 if member["state"] in ("alive", "suspect"):
                     self._others.append(member["id"])
                 else:
                     self._miss(member["id"], "it is not up; `mesh peers` shows its state")
+        self._say_missing()
         self.names = Names(self.peers)
 
     def search(self, query: EventQuery) -> Iterator[LoggedEvent]:
@@ -59,7 +70,9 @@ class MeshEvents:
     def elsewhere(self, query: EventQuery, cursors: dict[str, str]) -> Iterator[LoggedEvent]:
         """Return the matching events of the other hosts after `cursors`, and advance those."""
         with ThreadPoolExecutor(THREADS_LIMIT) as pool:
-            return reading.merged(pool.map(partial(self._read, query, cursors), self._others))
+            found = list(pool.map(partial(self._read, query, cursors), self._others))
+        self._say_missing()
+        return reading.merged(found)
 
     def _members(self) -> list[dict[str, Any]]:
         for _, address in sockets(self.folder):
@@ -90,4 +103,10 @@ class MeshEvents:
     def _miss(self, peer: str, why: str) -> None:
         if peer not in self._missing:
             self._missing.add(peer)
-            self._warn(f"mesh: warning: events of {self.peers[peer]} may be missing: {why}")
+            self._unsaid.setdefault(why, []).append(self.peers[peer])
+
+    def _say_missing(self) -> None:
+        for why, names in self._unsaid.items():
+            for name in [peer_names(names)] if len(names) > FEW else names:
+                self._warn(f"mesh: warning: events of {name} may be missing: {why}")
+        self._unsaid = {}

@@ -4,6 +4,7 @@ Counters start when the collector is created, or optionally at the beginning of 
 are read on each scrape and also once a second, so that no log rotation is missed.
 """
 
+import contextlib
 import threading
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,7 @@ from mesh.definitions.topic_format import is_stuck
 from mesh.local.ipc.discovery import NoMesh, PeerEntry, read_mesh, running_pid
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.requests.partition_status import ask_partitions
+from mesh.local.requests.statuses import Statuses
 from mesh.runtime.process_table import of_tree, processes
 from mesh.telemetry import health_metrics, reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
@@ -284,13 +286,15 @@ def _states(
     )
     work = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in WORK}
     space = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in SPACE}
-    seen = processes()
+    seen, statuses = processes(), Statuses(ASK_S)
     members_here: list[PeerEntry] = []
     health: list[tuple[str, health_metrics.Sample]] = []
     for entry in peers:
         place = (folder / entry.pid_file).parent
         pid = running_pid(place)
-        status = _answer(entry, "status") if pid is not None else {}
+        status: dict[str, Any] = {}
+        with contextlib.suppress(NoAnswer, QuestionRefused):
+            status = statuses.ask(Path(entry.socket)) if pid is not None else {}
         ready, trust = (_answer(entry, verb) if status else {} for verb in ("ready", "trust"))
         own = *health_metrics.of_peer(status, ready, trust), *health_metrics.of_disk(place)
         health += [(entry.name, sample) for sample in own]

@@ -1,5 +1,6 @@
 """The commands `config show` and `config reset`."""
 
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
@@ -27,16 +28,19 @@ class PeerSettings(NamedTuple):
     may_lead: bool = False
 
 
-def ask_settings(entry: "PeerEntry", everywhere: bool) -> tuple[list[PeerSettings], list[Any]]:
+def ask_settings(
+    entry: "PeerEntry", everywhere: bool, without: Sequence[str] = ()
+) -> tuple[list[PeerSettings], list[Any]]:
     """Ask a local peer for its settings, or for everybody's. Also return who is missing.
 
-    A peer that does not answer gives nothing.
+    It does not ask the peers with the ids in `without`. One that does not answer gives nothing.
     """
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from protocols.reloads import Setting
 
     try:
-        told = ask(Path(entry.socket), "config", {"everywhere": everywhere}, timeout_s=ASK_S)
+        wanted = {"everywhere": everywhere, "without": list(without)}
+        told = ask(Path(entry.socket), "config", wanted, timeout_s=ASK_S)
     except (NoAnswer, QuestionRefused):
         return [], []
     peers = []
@@ -60,7 +64,9 @@ def gather_settings(
     missing: list[Any] = []
     for entry in eligible_first(folder, answering):
         if entry.id not in found:
-            peers, lacking = ask_settings(entry, everywhere=not found)
+            # Local peers are asked at their sockets, which opens no links between them.
+            local = [] if found else [each.id for each in answering]
+            peers, lacking = ask_settings(entry, everywhere=not found, without=local)
             found |= {peer.id: peer for peer in peers}
             missing += lacking
     for entry in folder.peers():

@@ -22,6 +22,7 @@ from mesh.cli.terminal.output import (
     print_json,
     say,
 )
+from mesh.local.wording.peer_names import FEW, peer_names
 
 if TYPE_CHECKING:
     from mesh.local.ipc.discovery import PeerEntry
@@ -96,7 +97,7 @@ def reload(
         entry = some_peer(folder)[0]
         _roll(entry, as_json)
         report_new_reactions(Path(entry.socket))
-        _warn_of_changes(entry, everywhere=True)
+        _warn_of_changes([entry], everywhere=True)
         return
     file = None if file is None else _meant(file)
     runs = launcher.running(folder)
@@ -107,20 +108,20 @@ def reload(
         with contextlib.suppress(KeyboardInterrupt):
             _watch(folder, names, file, as_json)
     else:
-        kept = _round([folder.peer(name) for name in names], file, as_json)
-        if kept:
+        entries = [entry for entry in folder.peers() if entry.name in names]
+        if kept := _round(entries, file, as_json):
             fail(kept, FAILED)
-        for name in names if file is None else ():
-            _warn_of_changes(folder.peer(name), everywhere=False)
+        _warn_of_changes(entries if file is None else [], everywhere=False)
 
 
-def _warn_of_changes(entry: "PeerEntry", everywhere: bool) -> None:
+def _warn_of_changes(entries: list["PeerEntry"], everywhere: bool) -> None:
     """Name the changes to the configuration that the reload has not applied."""
+    from mesh.cli.doctor.merging import merged
     from mesh.runtime.process.settings import pending
 
-    for peer in ask_settings(entry, everywhere)[0]:
-        for finding in pending(peer.name, peer.settings):
-            warn(finding)
+    peers = [peer for entry in entries for peer in ask_settings(entry, everywhere)[0]]
+    for finding in merged(each for peer in peers for each in pending(peer.name, peer.settings)):
+        warn(finding)
 
 
 def _roll(entry: "PeerEntry", as_json: bool) -> None:
@@ -132,32 +133,38 @@ def _roll(entry: "PeerEntry", as_json: bool) -> None:
     for index, member in enumerate(members):
         answer = ask_peer(entry, "reload.member", {"peer": member["id"]}, RELOAD_S + MARGIN_S)
         for row in answer["files"]:
-            _say(member["name"], row, as_json)
+            _say(member["name"], row, as_json, _count(index, len(members)))
         if answer["error"]:
-            rest = ", ".join(each["name"] for each in members[index + 1 :])
+            rest = peer_names(each["name"] for each in members[index + 1 :])
             fail(f"stopped at {member['name']}: {answer['error']}. Not tried: {rest or 'none'}")
         if not answer["files"]:
             say(f"{member['name']} has no agent files")
     # A peer that was stopped loads its files when it starts. One that is cut off does not.
     if missed := [each["name"] for each in peers if each["state"] in ("dead", "unmet")]:
         fail(
-            f"reloaded all peers except {', '.join(missed)}, which cannot be reached and may still "
-            "run the previous code: repeat this once they are back, or revoke them"
+            f"reloaded all peers except {peer_names(missed)}, which cannot be reached and may "
+            "still run the previous code: repeat this once they are back, or revoke them"
         )
 
 
 def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
     """Replaces at one peer after the other; says why it ended early, or ""."""
-    for entry in entries:
+    for index, entry in enumerate(entries):
         rows = _reload(entry, file)
         for row in rows:
-            _say(entry.name, row, as_json)
+            _say(entry.name, row, as_json, _count(index, len(entries)))
         if not all(row["replaced"] for row in rows):
-            return f"{entry.name} keeps its previous agents; the remaining peers were not reloaded"
+            rest = peer_names(each.name for each in entries[index + 1 :])
+            text = f"{entry.name} keeps its previous agents; the remaining peers were not reloaded"
+            return f"{text}: {rest}" if rest else text
         await_subscriptions(entry, others_follow=entry is not entries[-1])
         if entry is entries[-1]:
             report_new_reactions(Path(entry.socket))
     return ""
+
+
+def _count(index: int, peers: int) -> str:
+    return f" (peer {index + 1} of {peers})" if peers > FEW else ""
 
 
 def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> None:
@@ -165,7 +172,8 @@ def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> N
     from mesh.runtime.process import launcher
 
     seen: dict[Path, tuple[int, int, int]] | None = None
-    while running := [folder.peer(name) for name in names if name in launcher.running(folder)]:
+    while alive := launcher.running(folder).keys() & names:
+        running = [entry for entry in folder.peers() if entry.name in alive]
         runs = {path: None for entry in running for path in _files(entry)}
         now = _stamps([path for path in runs if file is None or path.resolve() == file.resolve()])
         if seen is None:
@@ -234,7 +242,7 @@ def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
     return rows
 
 
-def _say(name: str, row: dict[str, Any], as_json: bool) -> None:
+def _say(name: str, row: dict[str, Any], as_json: bool, count: str) -> None:
     if as_json:
         print_json({"peer": name, **row})
         return
@@ -242,7 +250,7 @@ def _say(name: str, row: dict[str, Any], as_json: bool) -> None:
         ("added", "was not added") if "is_new" in row else ("replaced", "stays as it was")
     )
     if row["replaced"]:
-        print(line_of(f"{name}: {done} {row['target']}"))
+        print(line_of(f"{name}: {done} {row['target']}{count}"))
     else:
         say(f"{name}: {row['target']} {failed}: {row['error']}")
     if row["kept"]:

@@ -4,6 +4,8 @@ import contextlib
 import os
 import signal
 import time
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -510,8 +512,10 @@ def peers(
         With --suspects, each line is `{"name", "id", "offence", "since": seconds since 1970 or
         null, "known_to"}`.
     """
+    from mesh.local.ipc.discovery import natural_key
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from mesh.local.requests.partition_status import AWAY, ask_partitions, kept, share_of
+    from mesh.local.requests.statuses import Statuses
     from mesh.runtime.process_table import is_paused
 
     folder = open_folder(at, guess=True)
@@ -521,25 +525,26 @@ def peers(
     rows: list[dict[str, Any]] = []
     answering: list[Path] = []
     others: dict[str, dict[str, Any]] = {}
-    for entry in folder.peers():
-        pid = folder.peer_folder(entry.name).running_pid()
-        row = _row(folder, entry, pid)
-        if pid is not None:
-            try:
-                status = ask(Path(entry.socket), "status", timeout_s=SILENT_S)
-            except (NoAnswer, QuestionRefused):
-                row["state"] = "paused" if pid and is_paused(pid) else "silent"
-            else:
-                is_member = status["state"] != "left"
-                answering.insert(0 if is_member else len(answering), Path(entry.socket))
-                row.update((key, status[key]) for key in row if key in status)
-                others.update((member["id"], member) for member in status["members"])
-        rows.append(row)
+    statuses, entries = Statuses(SILENT_S), folder.peers()
+    with showing_progress() as progress:
+        for entry in entries:
+            progress(f"{len(rows)} of {len(entries)} peers have been asked")
+            pid = folder.peer_folder(entry.name).running_pid()
+            rows.append(row := _row(folder, entry, pid))
+            if pid and is_paused(pid):
+                row["state"] = "paused"
+            elif pid is not None:
+                with contextlib.suppress(NoAnswer, QuestionRefused):
+                    status = statuses.ask(Path(entry.socket))
+                    is_member = status["state"] != "left"
+                    answering.insert(0 if is_member else len(answering), Path(entry.socket))
+                    row.update((key, status[key]) for key in row if key in status)
+                    others.update((member["id"], member) for member in status["members"])
     local = {row["id"] for row in rows}
     rows += [
         {**dict.fromkeys(rows[0]), **{k: m[k] for k in m if k in rows[0]}}
-        for peer_id, m in sorted(others.items())
-        if peer_id not in local
+        for m in sorted(others.values(), key=lambda it: (natural_key(it["name"]), it["id"]))
+        if m["id"] not in local
     ]
     partitions = ask_partitions(answering, SILENT_S)
     paths: dict[str, dict[str, Any]] = {}
@@ -598,27 +603,35 @@ def _print_peers(rows: list[dict[str, Any]]) -> None:
     print_table(shown, [*columns, "copies", "path", "rtt", "release", "code", "skills"])
     if why := rows[0]["copies_why"]:
         print(f"a partition has too few copies: {why}; see `mesh partitions`")
+    notes: dict[tuple[str, str], list[str]] = {}
     for row in rows:
-        if row["labels"]:
-            print(f"{row['name']}: labels {' '.join(row['labels'])}")
-        if row["relays"]:
-            print(f"{row['name']}: outbound-only, reached through {', '.join(row['relays'])}")
-        if row["may_hold_replicas"] is False:
-            print(f"{row['name']}: may not hold replicas")
-        if row["hosting_limit"]:
-            print(f"{row['name']}: {limit_words(row['hosting_limit'])}")
-        for line in forbidden_lines(row):
-            print(line)
-        if row["standing"] and row["standing"]["state"] in STANDINGS:
-            print(f"{row['name']}: {STANDINGS[row['standing']['state']]}")
-        ends = row["credential_ends"]
-        if ends is not None and ends < time.time():
-            print(
-                f"{row['name']}: its credential has expired, so other peers ignore it; run `mesh "
-                "doctor`"
-            )
-        for ails in row["ailing"] or []:
-            print(f"{row['name']}: agent {ails['agent']} cannot work: {ails['reason']}")
+        for note in _notes(row):
+            notes.setdefault((note, "" if len(rows) > FEW else row["id"]), []).append(row["name"])
+    for (note, _), names in notes.items():
+        print(f"{peer_names(names)}: {note}")
+    if len(rows) > FEW:
+        states = Counter(row["state"] for row in rows)
+        print(f"{len(rows)} peers: {', '.join(f'{n} {it}' for it, n in states.most_common())}")
+
+
+def _notes(row: dict[str, Any]) -> Iterator[str]:
+    """Yield what there is to say about a peer below the table."""
+    if row["labels"]:
+        yield f"labels {' '.join(row['labels'])}"
+    if row["relays"]:
+        yield f"outbound-only, reached through {', '.join(row['relays'])}"
+    if row["may_hold_replicas"] is False:
+        yield "may not hold replicas"
+    if row["hosting_limit"]:
+        yield limit_words(row["hosting_limit"])
+    for line in forbidden_lines(row):
+        yield line.removeprefix(f"{row['name']}: ")
+    if row["standing"] and row["standing"]["state"] in STANDINGS:
+        yield STANDINGS[row["standing"]["state"]]
+    if row["credential_ends"] is not None and row["credential_ends"] < time.time():
+        yield "its credential has expired, so other peers ignore it; run `mesh doctor`"
+    for ails in row["ailing"] or []:
+        yield f"agent {ails['agent']} cannot work: {ails['reason']}"
 
 
 def _without_process(folder: Any, name: str) -> str:

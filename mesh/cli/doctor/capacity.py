@@ -7,6 +7,7 @@ from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.local.errors import counted
 from mesh.local.requests.partition_status import Row
+from mesh.local.wording.peer_names import peer_names
 
 QUEUED_S = 1.0
 """A younger queue is not reported."""
@@ -41,8 +42,8 @@ def short_of_slots(peers: Sequence[Seen], backlog: list[Row]) -> Iterator[Findin
             yield Finding(
                 "slots", skill, "warning",
                 f"has {counted(row['queued'], 'queued task')}, the oldest for "
-                f"{row['oldest_seconds']:.0f} s, and uses all of its {slots} at {', '.join(idle)}, "
-                "where the processor is mostly idle",
+                f"{row['oldest_seconds']:.0f} s, and uses all of its {slots} at "
+                f"{peer_names(idle)}, where the processor is mostly idle",
                 "its handlers seem to wait, for example for a model, so more could run at once. "
                 "The load of remote workers and GPUs is not measured",
                 "if the handler and what it calls can take more at once, raise slots= in its "

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import FAILED, line_of, print_json
+from mesh.cli.terminal.output import FAILED, line_of, print_json, showing_progress
 
 if TYPE_CHECKING:
     from mesh.cli.doctor.finding import Finding
@@ -72,17 +72,30 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         names the agents whose quote handlers keep failing. The check `agents` names those that are
         paused by a usage limit or avoided, and the tasks that wait for another agent.
 
+        In a large mesh, findings that differ only in their peer and in numbers are shown once, with
+        all those peers. `PEER` then stands for each of them. --json does not merge findings.
+
         --json prints lines of `{"check", "subject", "level": "ok" or "warning" or "problem",
         "found", "why", "remedy"}`.
     """
     import msgspec
 
-    counts = dict.fromkeys(MARKS, 0)
-    for finding in examine(at, compare=True):
-        counts[finding.level] += 1
-        if as_json:
-            print_json(msgspec.to_builtins(finding))
-        else:
+    from mesh.cli.doctor.merging import merged
+
+    counts, held = dict.fromkeys(MARKS, 0), []
+    try:
+        with showing_progress() as progress:
+            progress("asking the peers")
+            for finding in examine(at, compare=True):
+                counts[finding.level] += 1
+                if as_json:
+                    progress("")
+                    print_json(msgspec.to_builtins(finding))
+                else:
+                    progress(f"{sum(counts.values())} checks so far, the last of `{finding.check}`")
+                    held.append(finding)
+    finally:  # What was found is of use even if a check fails or is interrupted.
+        for finding in merged(held):
             for line in told(finding, shutil.get_terminal_size().columns):
                 print(_coloured(finding.level, line_of(line)))
     if not as_json:
@@ -153,7 +166,8 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     )
     yield from host_checks.look(folder, answering)
     yield from setting_checks.look(folder, [peer.name for peer in answering])
-    sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
+    entries = {entry.name: entry for entry in folder.peers()}
+    sockets = [Path(entries[peer.name].socket) for peer in answering]
     rows = partition_checks.ask(sockets, compare)
     if rows is not None:
         are_led = bool(rows) and all(row["leader"] for row in rows)

@@ -19,10 +19,15 @@ LOOPBACK = ("127.", "localhost", "[::1]")
 def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
     """Ask the local peers, which all answer, about electors, issuers and appointments."""
     issuers: set[str] = set()
+    sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
     for peer in peers:
         try:
-            told = ask(Path(folder.peer(peer.name).socket), "appointments", timeout_s=ASK_S)
-        except (NoAnswer, QuestionRefused):
+            told = ask(sockets[peer.name], "appointments", timeout_s=ASK_S)
+        except (NoAnswer, QuestionRefused) as error:
+            yield Finding(
+                CHECK, peer.name, "warning", f"not checked: {error}",
+                "the mesh may depend on one host", "run `mesh doctor` again",
+            )  # fmt: skip
             return
         issuers.update(told["issuers"])
         for row in told["pending"]:
@@ -33,7 +38,7 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
                 f"{peer.name} keeps trying for a week; `mesh revoke {row['id']}` removes the peer",
             )  # fmt: skip
     if peers:
-        yield from _clones(Path(folder.peer(peers[0].name).socket))
+        yield from _clones(sockets[peers[0].name])
         status = peers[0].status
         hosts = hosts_of([status, *status["members"]], {entry.id for entry in folder.peers()})
         yield from findings(hosts, (status.get("electorate") or {}).get("electors", []), issuers)

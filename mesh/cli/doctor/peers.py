@@ -23,7 +23,9 @@ from mesh.local.ipc.discovery import (
     read_note,
 )
 from mesh.local.requests.partition_status import named
+from mesh.local.requests.statuses import Statuses, ask_brief_status
 from mesh.local.wording.drain_warnings import may_hold_replicas
+from mesh.local.wording.peer_names import FEW, peer_names
 
 FILLING = 0.75
 """The share of a blob store's quota above which the doctor warns."""
@@ -66,11 +68,12 @@ class Seen(msgspec.Struct):
 
 def ask_all(folder: Any) -> list[Seen]:
     """Asks every local peer of a `MeshFolder` that runs."""
-    return [_ask(folder, entry) for entry in folder.peers()]
+    statuses = Statuses(ASK_S)
+    return [_ask(folder, entry, statuses) for entry in folder.peers()]
 
 
-def _ask(folder: Any, entry: Any) -> Seen:
-    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+def _ask(folder: Any, entry: Any, statuses: Statuses) -> Seen:
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
     from mesh.runtime.process_table import is_paused
 
     seen = Seen(entry.name, entry.id, entry.door, folder.peer_folder(entry.name).running_pid())
@@ -86,12 +89,13 @@ def _ask(folder: Any, entry: Any) -> Seen:
     address = Path(entry.socket)
     try:
         begin, wall = time.monotonic(), time.time()
-        seen.status = ask(address, "status", timeout_s=ASK_S)
+        brief = ask_brief_status(address, ASK_S)
+        seen.answered_s = time.monotonic() - begin
+        seen.status = statuses.completed(address, brief)
     except (NoAnswer, QuestionRefused):
         return seen
-    seen.answered_s = time.monotonic() - begin
     # Its answer was written somewhere between; what the way may explain is no difference.
-    off = float(seen.status.get("time", wall)) - (wall + seen.answered_s / 2)
+    off = float(brief.get("time", wall)) - (wall + seen.answered_s / 2)
     seen.clock_off_s = math.copysign(max(0.0, abs(off) - seen.answered_s / 2), off)
     return seen
 
@@ -268,6 +272,11 @@ def _clocks(peers: list[Seen]) -> Iterator[Finding]:
     near = {name: seconds for name, seconds in far.items() if abs(seconds) <= CLOCK_OFF_S}
     if near:
         told = ", ".join(f"{name} {seconds:+.3f} s" for name, seconds in sorted(near.items()))
+        if len(near) > FEW:
+            told = f"{peer_names(near)} are within {max(map(abs, near.values())):.3f} s"
+        there, members = elsewhere(peers), peers[0].status["members"]
+        if lacking := [it["name"] for it in members if it["id"] in there and it["name"] not in far]:
+            told += f"; not measured from here, so check at their hosts: {peer_names(lacking)}"
         yield Finding("clock", "elsewhere", "ok", told)
 
 
@@ -331,7 +340,7 @@ def _breakers(peers: list[Seen]) -> Iterator[Finding]:
     for (name, skill), by in sorted(found.items()):
         yield Finding(
             "breaker", name, "warning",
-            f"{skill} keeps failing on this peer, according to {', '.join(by)}",
+            f"{skill} keeps failing on this peer, according to {peer_names(by)}",
             "it is given one task at a time to show that it works again",
             f"`mesh logs --kind tasks.attempts-failed --peer {by[0]}`",
         )  # fmt: skip
@@ -395,6 +404,7 @@ def _alone(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
     names = ", ".join(
         f"{each.name} ({each.id})" if each.name else each.id for each in unmet[:NAMED]
     )
+    names += f", and {len(unmet) - NAMED} more" if len(unmet) > NAMED else ""
     yield Finding(
         "member", "mesh", "problem",
         f"sees no peers outside this folder, but previously knew {len(unmet)}: {names}",
@@ -456,7 +466,7 @@ def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding
                 if (member.get("credential_ends") or math.inf) < time.time():
                     over.add(member["id"])
     for (name, state, member_id), by in sorted(doubted.items()):
-        found = f"{state}, as {', '.join(by)} {'sees' if len(by) == 1 else 'see'} it"
+        found = f"{state}, as {peer_names(by)} {'sees' if len(by) == 1 else 'see'} it"
         if state == "dead" and alive.get(name, member_id) != member_id:
             yield Finding(
                 "member", name, "warning", f"{found}; a live member has the same name",

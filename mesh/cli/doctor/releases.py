@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from mesh.cli.doctor.finding import Finding
+from mesh.local.wording.peer_names import peer_names
 
 Row = dict[str, Any]
 WAITING = "every peer talks to every other, which overloads a mesh of more than a few dozen peers"
@@ -25,7 +26,7 @@ def _grouped(rows: Iterable[Row], key: str) -> str:
     names: dict[str, list[str]] = {}
     for row in rows:
         names.setdefault(row[key], []).append(row["name"])
-    return "; ".join(f"{value} at {', '.join(names[value])}" for value in sorted(names))
+    return "; ".join(f"{value} at {peer_names(names[value])}" for value in sorted(names))
 
 
 def _releases(rows: list[Row], pythons: list[str]) -> Finding:

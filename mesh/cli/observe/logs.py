@@ -81,7 +81,7 @@ def logs(
     known = {entry.id: entry.name for entry in read_mesh(folder).peers}
     elsewhere: Callable[[], Iterable[LoggedEvent]] = tuple
     if task:
-        events = MeshEvents(folder, say)
+        events = MeshEvents(folder, say, among=peer or None)
         known, elsewhere = events.peers, partial(events.elsewhere, EventQuery(ids=(task,)), {})
     _refuse_unknown(peer or [], list(known.values()))
     if level not in reading.LEVELS:
@@ -140,10 +140,13 @@ def _check_kind(kind: str) -> None:
 
 
 def _refuse_unknown(wanted: list[str], known: list[str]) -> None:
+    from mesh.local.wording.peer_names import peer_names
+
     for name in wanted:
         if name not in known:
             raise typer.BadParameter(
-                f"no peer of this folder is named {name!r}; there are {', '.join(known) or 'none'}",
+                f"no peer of this folder is named {name!r}; there are "
+                f"{peer_names(known) or 'none'}",
                 param_hint="--peer",
             )
 

@@ -29,14 +29,15 @@ def suspects(told: Iterable[tuple[str, dict[str, Any]]]) -> list[dict[str, Any]]
 
 def show_suspects(folder: Any, as_json: bool) -> None:
     """Asks every local peer of a `MeshFolder` that runs, and prints what they know."""
-    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+    from mesh.local.requests.statuses import ask_brief_status
 
     told = []
     for entry in folder.peers():
         if folder.peer_folder(entry.name).running_pid() is None:
             continue
         try:
-            told.append((entry.name, ask(Path(entry.socket), "status", timeout_s=ASK_S)))
+            told.append((entry.name, ask_brief_status(Path(entry.socket), ASK_S)))
         except (NoAnswer, QuestionRefused):
             continue
     rows = suspects(told)

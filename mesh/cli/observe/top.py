@@ -6,7 +6,7 @@ import select
 import shutil
 import sys
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated, Any
@@ -16,10 +16,13 @@ import typer
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import NO_PEER, fail, line_of, print_json
 from mesh.definitions.quantities import size_text
+from mesh.local.requests.statuses import Statuses
 
 MEDIAN_OVER_S = 10.0
 ASK_S = 0.5
 WARNINGS_KEPT = 50
+WARNINGS_LEAST = 3
+"""So many keep their room on a screen that is too small for all peers."""
 MIB = 1024 * 1024
 MILLION = 1_000_000
 WIDE = 1000
@@ -58,7 +61,8 @@ def top(
     MEMORY include the peer's workers.
 
     A wide terminal also shows how many partitions the peer LEADS, how many REPLICAS it has, and
-    their largest LAG in log entries.
+    their largest LAG in log entries. If the peers do not fit on the screen, it shows those that are
+    not alive and then the busiest, and counts the rest.
 
     Notes:
         --json prints a line for each peer at each interval: `{"name", "id", "state", "load_ms",
@@ -109,7 +113,7 @@ class Watch:
 
     def look(self) -> list[dict[str, Any]]:
         """A row for each peer: those of this folder, then members elsewhere."""
-        from mesh.local.ipc.discovery import read_mesh
+        from mesh.local.ipc.discovery import natural_key, read_mesh
         from mesh.local.requests.partition_status import ask_partitions, share_of
         from mesh.runtime.process_table import processes
 
@@ -120,16 +124,18 @@ class Watch:
         rows: list[dict[str, Any]] = []
         members: dict[str, dict[str, Any]] = {}
         sockets: list[Path] = []
+        statuses = Statuses(ASK_S)
         for entry in read_mesh(self._folder).peers:
-            row, seen = self._row(entry, before, elapsed)
+            row, seen = self._row(entry, before, elapsed, statuses)
             if row["state"] in ("alive", "draining"):
                 sockets.append(Path(entry.socket))
             rows.append(row)
             members.update((member["id"], member) for member in seen)
         known = {row["id"]: row for row in rows}
-        for member in sorted(members.values(), key=lambda member: str(member["name"])):
+        for member in sorted(members.values(), key=lambda member: natural_key(member["name"])):
             row = known.get(member["id"]) or _row_of(member["name"], member["id"], member["state"])
-            row["load_ms"] = member["load_ms"]
+            if row["load_ms"] is None:
+                row["load_ms"] = member["load_ms"]
             if member["id"] not in known:
                 rows.append(row)
         self.partitions = ask_partitions(sockets[:1], ASK_S) or []
@@ -145,10 +151,10 @@ class Watch:
                 self.warnings.append(line_of(text))
 
     def _row(
-        self, entry: Any, before: dict[int, Any], elapsed: float
+        self, entry: Any, before: dict[int, Any], elapsed: float, statuses: Statuses
     ) -> tuple[dict[str, Any], list[dict[str, Any]]]:
         from mesh.local.ipc.discovery import running_pid
-        from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+        from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
         from mesh.runtime.process_table import is_paused, of_tree
 
         row = _row_of(entry.name, entry.id, "down")
@@ -164,12 +170,13 @@ class Watch:
         usage = of_tree(pid, self._processes)
         row["memory_mb"] = usage.memory / MIB
         row["cpu_percent"] = max(0.0, usage.cpu_s - of_tree(pid, before).cpu_s) / elapsed * 100
+        if pid and is_paused(pid):
+            return row | {"state": "paused"}, []
         try:
-            status = ask(Path(entry.socket), "status", timeout_s=ASK_S)
+            status = statuses.ask(Path(entry.socket))
         except (NoAnswer, QuestionRefused):
-            row["state"] = "paused" if pid and is_paused(pid) else "silent"
-            return row, []
-        row["state"] = status["state"]
+            return row | {"state": "silent"}, []
+        row["state"], row["load_ms"] = status["state"], status.get("load_ms")
         row.update(status.get("work", {}))
         return row, status["members"]
 
@@ -262,11 +269,26 @@ def drawn(
         healthy = sum(row["healthy"] for row in partitions)
         head += f", {healthy} of {len(partitions)} partitions healthy"
     room = columns - len(head)
-    lines = [f"{head}{HELP:>{room}}" if room > len(HELP) else head, "", *table(rows, columns)]
+    lines = [f"{head}{HELP:>{room}}" if room > len(HELP) else head, ""]
+    if len(lines) + 1 + len(rows) <= height:
+        lines += table(rows, columns)
+    else:
+        kept = min(len(warnings), WARNINGS_LEAST, height // 6)
+        count = max(0, height - len(lines) - 2 - (kept and kept + 2))
+        ranked = sorted(rows, key=_urgency, reverse=True)
+        states = Counter(row["state"] for row in ranked[count:]).most_common()
+        rest = ", ".join(f"{number} {state}" for state, number in states)
+        lines += [*table(ranked[:count], columns), f"not shown: {rest}; --once lists all"]
     room = height - len(lines) - 2
     if warnings and room > 0:
         lines += ["", *warnings[-room:]]
     return [line_of(line[:columns]) for line in lines[:height]]
+
+
+def _urgency(row: dict[str, Any]) -> tuple[float, ...]:
+    """Rank the peers that are not alive first, and then the busiest."""
+    work = sum(row.get(key) or 0 for key in ("running", "waiting", "queued", "open"))
+    return row["state"] != "alive", work, row["done_per_s"] or 0
 
 
 def _live(watch: Watch, interval: float) -> None:

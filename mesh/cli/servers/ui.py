@@ -14,6 +14,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.doctor.doctor import examine
+from mesh.cli.doctor.merging import merged
 from mesh.cli.observe.metrics import LOOPBACK
 from mesh.cli.servers.listening import announce, leave_signals_to_server, listening, token_in
 from mesh.cli.tasks.why import DECISIONS
@@ -95,7 +96,7 @@ def ui(
             held.enter_context(_opened(f"{url}/?token={drawn}" if drawn else f"{url}/"))
 
     def findings() -> Any:
-        return msgspec.to_builtins(list(examine(folder.path)))
+        return msgspec.to_builtins(merged(examine(folder.path)))
 
     app = application(folder, folder.path / DECISIONS, findings, crew)
 

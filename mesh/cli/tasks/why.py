@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
+from mesh.cli.terminal.output import say
 from mesh.definitions.quantities import size_text
 from mesh.telemetry.step_titles import state_of, title_of
 
@@ -357,7 +358,7 @@ def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
 
     addresses = dict(sockets(folder))
     try:
-        found = find(MeshEvents(folder), ballot)
+        found = find(MeshEvents(folder, say), ballot)
     except NotFound:
         return {}
     stories = {}

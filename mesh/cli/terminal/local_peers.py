@@ -1,11 +1,13 @@
 """Helpers for querying the peers of a mesh folder on this machine."""
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from mesh.cli.terminal.output import FAILED, NO_PEER, fail, say
 from mesh.cli.terminal.target import connect, is_remote
+from mesh.local.wording.peer_names import FEW, peer_names
 
 if TYPE_CHECKING:
     from mesh.local.requests.task_search import TaskPage
@@ -124,7 +126,7 @@ def id_of(
     try:
         peer_of_text(text)
     except ValueError:
-        known = ", ".join(sorted(row["name"] for row in members))
+        known = peer_names(sorted(row["name"] for row in members))
         raise ConfigurationError(
             f"no member is called {text!r}, and it is not a peer id; the members are {known}"
         ) from None
@@ -223,19 +225,21 @@ def told_everywhere(
     folder = find_folder(folder)
     if is_restarting(folder):
         connect(folder).close()  # A client waits until a peer answers.
-    found: dict[str, tuple[bool, Path]] = {}
     problems: list[tuple[str, str]] = []
-    for name, address in member_sockets(folder):
-        try:  # one that is paused takes no more time than this
-            found[name] = (greet(address, SILENT_S).left, Path(address))
-        except NoAnswer as error:
-            problems.append((name, error.in_short))
     answers: list[Any] = []
     refusal, is_answer_lost = "", False
     heard: dict[str, Any] | None = None
-    # Who has left the mesh hears of no other peer.
-    for name, (_, address) in sorted(found.items(), key=lambda each: each[1][0]):
+    waiting = deque((name, address, False) for name, address in member_sockets(folder))
+    while waiting:
+        name, address, has_left = waiting.popleft()
         if heard is not None and name not in heard["silent"]:
+            continue
+        try:  # One that is paused takes no more time than this.
+            if not has_left and greet(address, SILENT_S).left:
+                waiting.append((name, address, True))  # It hears of no other peer, so it is last.
+                continue
+        except NoAnswer as error:
+            problems.append((name, error.in_short))
             continue
         wanted = {**arguments, "everywhere": True} if heard is None else arguments
         try:
@@ -264,7 +268,8 @@ def say_silent(answers: list[Any], so: str) -> None:
     from mesh.local.requests.partition_status import unheard
 
     for answer in answers:
-        for name in unheard(answer) if isinstance(answer, dict) else ():
+        names = unheard(answer) if isinstance(answer, dict) else []
+        for name in [peer_names(names)] if len(names) > FEW else names:
             say(f"mesh: {name} did not answer: {so}")
 
 

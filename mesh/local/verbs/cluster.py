@@ -88,8 +88,8 @@ VERBS = (
     Verb(
         "config",
         "List the settings that are in force.",
-        arguments="everywhere",
-        notes="`everywhere` (true to ask all members).",
+        arguments="everywhere without",
+        notes="`everywhere` (true to ask all members), `without` (the ids of those to leave out).",
         result='`{"peers": [{"name", "id", "may_lead", "settings"}], "missing": [{"name", "id", '
         '"why"}]}`. Each setting has the keys from `name` on that '
         "[`mesh config`](cli.md#mesh-config-show) prints.",

@@ -44,6 +44,7 @@ WAITING_LIMIT = 16
 
 class _Wanted(msgspec.Struct):
     everywhere: bool = False
+    without: frozenset[str] = frozenset()
 
 
 class _Changes(msgspec.Struct, frozen=True):
@@ -181,8 +182,9 @@ class SettingsListing:
         core, name_of = self._core, self._views.name_of
         found, why = {core.peer: await self._own.settings()}, "it did not answer"
         others = set[bytes]()
-        if checked(arguments or {}, _Wanted).everywhere:
+        if (wanted := checked(arguments or {}, _Wanted)).everywhere:
             others = {each.peer for each in core.gossip.members() if each.state != "left"}
+            others = {peer for peer in others if text_id(peer) not in wanted.without}
         if not core.gossip.may_hold_replicas(core.peer):
             why = "only a peer that may hold replicas can ask others, so use another host"
         else:

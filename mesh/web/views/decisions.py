@@ -179,8 +179,14 @@ class DecisionView:
 
     def _voted_by(self) -> str:
         query = EventQuery((VOTED,), (self._ballot,))
-        events = (each.event for each in MeshEvents(self._viewer.folder.path).search(query))
-        return next((str(it["task"]) for it in events if it["event"] == VOTED), "")
+        for among in (
+            (),
+            None,
+        ):  # One peer has logged it, so other hosts are asked only after this.
+            for each in MeshEvents(self._viewer.folder.path, among=among).search(query):
+                if each.event["event"] == VOTED:
+                    return str(each.event["task"])
+        return ""
 
     def _draw(self, found: Certificate, it: dict[str, Any], skill: Skill) -> None:
         self._title.text = skill.skill

@@ -12,9 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from mesh.local.ipc.discovery import natural_key
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.requests.partition_status import AWAY, ask_partitions
+from mesh.local.requests.statuses import Statuses
 from mesh.local.wording.drain_warnings import drain_notice
+from mesh.local.wording.peer_names import FEW, peer_names
 from mesh.runtime import risks
 from mesh.runtime.process import launcher
 from mesh.runtime.process_table import is_paused
@@ -28,6 +31,8 @@ Examine = Callable[[], list[dict[str, Any]]]
 Peer = dict[str, Any]
 ASKED_AT_ONCE = 3
 """Peers whose figures one reading renews; whether they run is looked at for all."""
+READINGS_FOR_ALL = 10
+"""In a large mesh it renews more, so that all have had their turn after so many readings."""
 ASK_S = 1.0
 EXAMINE_S = 60.0
 """How often `doctor` looks where no peer's state changes."""
@@ -76,7 +81,8 @@ class PeersView:
 
     def _local(self) -> list[Peer]:
         folder, statuses, peers = self._viewer.folder, self._statuses, []
-        due = list(statuses)[:ASKED_AT_ONCE]
+        due = list(statuses)[: max(ASKED_AT_ONCE, len(statuses) // READINGS_FOR_ALL)]
+        asking = Statuses(ASK_S)
         for entry in folder.peers():
             name, place = entry.name, folder.peer_folder(entry.name)
             pid, status = place.running_pid(), statuses.get(name)
@@ -87,7 +93,7 @@ class PeersView:
             elif status is None or name in due:
                 statuses.pop(name, None)
                 try:
-                    status = ask(Path(entry.socket), "status", timeout_s=ASK_S)
+                    status = asking.ask(Path(entry.socket))
                 except (NoAnswer, QuestionRefused):
                     status = {"state": "silent"}
                 statuses[name] = status
@@ -108,11 +114,13 @@ class PeersView:
             if status["state"] not in AWAY:
                 others.update((member["id"], member) for member in status.get("members", ()))
         ids = {peer["id"] for peer in local}
-        peers = [*local, *(peer for key, peer in sorted(others.items()) if key not in ids)]
+        far = (peer for key, peer in sorted(others.items()) if key not in ids)
+        peers = [*local, *sorted(far, key=lambda peer: natural_key(peer["name"]))]
         states = [peer["state"] for peer in peers]
         self._note_states([*states, *self._states[len(states) :]])
         away = {peer["name"] for peer in peers if peer["state"] in AWAY}
-        self._peers.show(_peer(peer, self._viewer.grant is None) for peer in peers)
+        shown = sorted(peers, key=lambda peer: len(peers) > FEW and peer["state"] == "alive")
+        self._peers.show(_peer(peer, self._viewer.grant is None) for peer in shown)
         answering = [peer["name"] for peer in local if peer["state"] in ("alive", "draining")]
         told = await asyncio.to_thread(self._ask_partitions, answering[:1])
         partitions = [_without(row, away) for row in told]
@@ -222,14 +230,18 @@ def _load(peer: Peer) -> Cell:
 
 def _links(peer: Peer) -> Cell:
     members = [each for each in peer.get("members", ()) if each["state"] != "left"]
-    lost = [f"{each['name']} {each['state']}" for each in members if each["state"] != "alive"]
+    states: dict[str, list[str]] = {}
+    for each in members:
+        states.setdefault(each["state"], []).append(each["name"])
+    alive = states.pop("alive", [])
+    lost = [f"{peer_names(names)} {state}" for state, names in states.items()]
     broken = [
         f"circuit breaker {each['state']} for {each['skill']} at {each['peer']}"
         for each in peer.get("breakers", ())
         if each["state"] != "closed"
     ]
-    heard = f"sees {len(members) - len(lost)} of {len(members)} alive" if members else ""
-    return {"text": heard, "note": line(", ".join(lost + broken))}
+    heard = f"sees {len(alive)} of {len(members)} alive" if members else ""
+    return {"text": heard, "note": line("; ".join(lost + broken))}
 
 
 def _without(row: dict[str, Any], away: set[str]) -> dict[str, Any]:
@@ -268,7 +280,7 @@ def _skills(peers: list[Peer]) -> list[Row]:
             skill,
             (
                 *skill.rsplit("@", 1),
-                "all running peers" if names == everybody else ", ".join(names),
+                "all running peers" if names == everybody else peer_names(names),
             ),
         )
         for skill, names in sorted(hosts.items())

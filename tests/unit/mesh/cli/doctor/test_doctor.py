@@ -269,7 +269,9 @@ def test_clocks_are_compared_here_and_elsewhere_by_the_nearest_that_looked() -> 
     told = {each.subject: each for each in peer_checks._clocks(peers)}  # noqa: SLF001  one check
     assert told["two"].found == "-3.0 s from this process's"
     assert told["oslo"].found == "-9.0 s from the local peers'"
-    assert told["elsewhere"].found == "berlin +0.040 s"
+    assert told["elsewhere"].found == (
+        "berlin +0.040 s; not measured from here, so check at their hosts: rome"
+    )
     assert told["peers"].found == "1 local peers agree with this process"
     assert [each.level for each in told.values()].count("warning") == 2
 
