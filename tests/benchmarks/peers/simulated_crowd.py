@@ -38,6 +38,10 @@ def _figures(peers: int) -> list[Figure]:
     return figures
 
 
+def _traffic(phase: str, rates: list[float]) -> list[tuple[str, float, str]]:
+    return [(f"{phase}, messages", rates[0], "/s"), (f"{phase}, bytes", rates[1], "/s")]
+
+
 class Study:
     """One mesh, which is measured phase by phase."""
 
@@ -67,14 +71,18 @@ class Study:
         for number in range(len(self.peers)):
             self._write(number, f"crowd/hello/{number}")
         mesh.run(SETTLE_S)
-        yield from self._traffic("idle", lambda: mesh.run(IDLE_S))
-        yield from self._traffic("busy", self._keep_writing)
+        idle = self._rates(lambda: mesh.run(IDLE_S))
+        yield from _traffic("idle", idle)
+        yield from _traffic("busy", self._rates(self._keep_writing))
         for number in range(DELETED):
             mesh.client.board.delete(f"crowd/hello/{number}")
         began = mesh.now
-        mesh.run(1)
-        yield from self._traffic("collecting", lambda: self._until(self._is_collected, 5))
+        during = self._rates(lambda: self._until(self._is_collected, 2))
         yield "collected after", mesh.now - began, "s"
+        # A round may follow after a second for each peer, and the mesh is idle until then.
+        share = min(1, (mesh.now - began) / len(self.peers))
+        whole = [share * a + (1 - share) * b for a, b in zip(during, idle, strict=True)]
+        yield from _traffic("collecting", whole)
         silent = self.peers.pop()
         mesh.pause(silent.name, COLLECTED_LIMIT_S)  # It refuses no connection, unlike a killed one.
 
@@ -109,12 +117,10 @@ class Study:
             self.mesh.run(step_s)
         return self.mesh.now - began
 
-    def _traffic(
-        self, phase: str, action: Callable[[], object]
-    ) -> Iterator[tuple[str, float, str]]:
+    def _rates(self, action: Callable[[], object]) -> list[float]:
+        """Return the messages and bytes a second that the mean peer receives during an action."""
         self.messages = self.bytes = 0
         began = self.mesh.now
         action()
         peer_seconds = (self.mesh.now - began) * len(self.peers)
-        yield f"{phase}, messages", self.messages / peer_seconds, "/s"
-        yield f"{phase}, bytes", self.bytes / peer_seconds, "/s"
+        return [self.messages / peer_seconds, self.bytes / peer_seconds]
