@@ -9,6 +9,7 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import inspect
 from pathlib import Path
 
 from mesh import (
@@ -24,6 +25,8 @@ from mesh import (
 
 agent = Agent("flows")
 DAY_S = 86_400
+LENIENT = {"strict": False} if "strict" in inspect.signature(agent.workflow).parameters else {}
+"""The upgrade step of release 0.7, in which workflows became strict by default."""
 
 
 def effect(log: str, text: str) -> str:
@@ -212,7 +215,7 @@ async def shared(ctx: Context, log: str) -> list:
     return [read, answer, await ctx.board.get(key), (await ctx.blobs.get(blob)).decode()]
 
 
-@agent.workflow
+@agent.workflow(**LENIENT)
 async def timed(ctx: Context, log: str) -> list:
     async with asyncio.timeout(600):
         first = await ctx.call(work, log=log, text="in time")

@@ -55,6 +55,7 @@ def is_half_way(name):
     state = client.task(tasks[name])["state"]
     if name in ("dead", "fallback", "failed"):
         return state in ("dead", "failed")
+    assert state not in ("dead", "failed"), (name, client.task(tasks[name])["error"])
     if name in ("resent", "uncertain"):
         return effects == 1
     if name == "overdrawn":
