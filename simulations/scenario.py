@@ -66,6 +66,8 @@ LIES = {
     "withholder": "that what others wrote is superseded by what is not",
     "overstater": "that it has, and has collected, what nobody ever wrote",
     "muffler": "for garbage collection, none of the signatures of others, or altered ones",
+    "sinkhole": "none of the blackboard's writes that it should pass on, though it shows them",
+    "tamperer": "altered writes in place of those that it should pass on, and false checksums",
     "eraser": "on the blackboard that it supersedes what it never saw",
     "trespasser": "on the blackboard what its role does not allow",
     "counterfeiter": "that other bytes are a blob's",

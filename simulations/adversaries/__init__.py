@@ -27,8 +27,10 @@ from simulations.adversaries.outcast import Outcast
 from simulations.adversaries.perjurer import Perjurer
 from simulations.adversaries.poisoner import Poisoner
 from simulations.adversaries.replayer import Replayer
+from simulations.adversaries.sinkhole import Sinkhole
 from simulations.adversaries.slanderer import Inflater, Slanderer
 from simulations.adversaries.squatter import Squatter
+from simulations.adversaries.tamperer import Tamperer
 from simulations.adversaries.trespasser import Trespasser
 from simulations.adversaries.understater import Understater
 from simulations.adversaries.voting import (
@@ -68,6 +70,8 @@ ADVERSARIES: dict[str, type[Adversary]] = {
     "withholder": Withholder,
     "overstater": Dropper,
     "muffler": Muffler,
+    "sinkhole": Sinkhole,
+    "tamperer": Tamperer,
     "eraser": Eraser,
     "trespasser": Trespasser,
     "counterfeiter": Counterfeiter,

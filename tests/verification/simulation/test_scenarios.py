@@ -37,6 +37,7 @@ BRIEF_VOTES = 12
 FORWARDING = (
     "board", "byzantine-censor", "churn", "crash-storm", "cut-links", "everyday", "failover", "nat",
     "operators", "partition-heal", "reactions", "revoked", "upgrade", "voting",
+    "board-returns", "byzantine-forker", "byzantine-sinkhole", "byzantine-tamperer",
 )  # fmt: skip
 """Scenarios that also run with one ring, so that their small meshes have to forward."""
 
