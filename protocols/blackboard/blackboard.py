@@ -471,7 +471,7 @@ class Blackboard:
         if self.pushes.due is not None and self.pushes.due <= now.monotonic_ns:
             self.pushes.send_batch()
         self._anti_entropy.wake(now)
-        self._proposals.wake(now.monotonic_ns)
+        self._proposals.wake(now)
         self._statements.wake(now.monotonic_ns)
         self._short_digests.wake(now)
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:

@@ -271,6 +271,8 @@ class Signature(msgspec.Struct, frozen=True, array_like=True, gc=False):
         msgspec.Meta(max_length=DIFFERENCES_LIMIT),
     ]
     """The signer's prefix of each chain in which it has less, and of its own if it has more."""
+    wall_ms: CountField
+    """The time on the signer's own clock."""
     signature: SignatureField
 
 

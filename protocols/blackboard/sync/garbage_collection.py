@@ -97,7 +97,7 @@ class GarbageCollector:
         found = (self._exchange if self._exchange.is_in_use else self._proposals).stable(peers)
         if found is None:
             return Stable({}, {})
-        return Stable(least([mine, found.frontier]), found.written)
+        return Stable(least([mine, found.frontier]), found.written, found.passed_ms)
 
     def collect(self, now: Now) -> int:
         """Drop a portion of the causally stable tombstones and expired ops, and return how many."""
@@ -105,7 +105,8 @@ class GarbageCollector:
         peers = self._roster.quorum(now) if store.collectable else None
         if peers is None:
             return 0
-        (frontier, written), floor, mine = self._stable(peers), store.floor, store.chains.prefixes()
+        frontier, written, passed_ms = self._stable(peers)
+        floor, mine = store.floor, store.chains.prefixes()
         gone, is_needed = [], self._needed_receipts(len(peers), now)
         sums: list[Op] = []
         # If this peer has all that the signers had written, no late put of theirs is on its way.
@@ -115,7 +116,7 @@ class GarbageCollector:
             signed = self._stable([*peers, *(stop.peer for stop in stopped if not stop.vector)])
             stated = (prefixes_of(stop.vector) for stop in stopped if stop.vector)
             of_tombstones = least([frontier, signed.frontier, *stated])
-        for identity, op in self._candidates(start, of_tombstones, now):
+        for identity, op in self._candidates(start, of_tombstones, passed_ms, now):
             if is_receipt(op) and is_needed(op):
                 continue
             is_ordered = isinstance(op, OrderedOp) or op.type in ORDERED_TYPES
@@ -147,11 +148,12 @@ class GarbageCollector:
         return len(gone)
 
     def _candidates(
-        self, start: bytes, frontier: dict[Chain, int], now: Now
+        self, start: bytes, frontier: dict[Chain, int], passed_ms: int, now: Now
     ) -> Iterator[tuple[bytes, Op]]:
         """Yield the next expired ops, and then the tombstones, as (hash, op).
 
-        Of the tombstones beyond `frontier`, it yields only the first in each chain.
+        Of the tombstones beyond `frontier`, it yields only the first in each chain. If this peer
+        hears only some clocks, an op must also have expired by `passed_ms`, the signers' time.
         """
         rows, left = self._store.replica.rows, COLLECTED_LIMIT
         for table in (ENDS, TOMBSTONES):
@@ -162,7 +164,11 @@ class GarbageCollector:
                     self._resume_at = key
                     return
                 if table == ENDS:
-                    if not self._clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
+                    due_ms = op.expires_ms + EXPIRED_FOR_MS
+                    if not self._clock.has_passed(due_ms, now):
+                        break
+                    if self._clock.is_sampled and due_ms >= passed_ms:
+                        self._needs_frontier = True
                         break
                 elif op.sequence > frontier.get(op.chain, 0):
                     found = rows.under(table, end_of(key[: 1 + CHAIN_BYTES]))

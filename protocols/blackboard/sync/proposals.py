@@ -11,7 +11,7 @@ only one. Nothing depends on the proposer once its proposal is out.
 A signature lists the few *differences* of its signer's vector from the proposed one. These are the
 signer's own writes beyond it, which a peer must have before it drops a tombstone that may hide one
 of them, and the chains in which it still lacks ops after a wait. So an op that does not spread
-holds up only its own chain.
+holds up only its own chain. It also has its signer's time, by which expired ops are collected.
 
 Proposals and signatures go from their origin to its neighbours, and from there along the branches
 of the overlay's tree, in batches. A peer that lacks signatures asks its neighbours and the stranger
@@ -56,6 +56,7 @@ from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
+from protocols.quorum import tolerated
 from protocols.wire import decode_as, encode
 
 PROPOSAL_DOMAIN, SIGNATURE_DOMAIN = "board.proposal", "board.signature"
@@ -79,10 +80,12 @@ class Stable(NamedTuple):
     Attributes:
         frontier: The ops that all of them have on disk.
         written: The ops that each had written itself by then.
+        passed_ms: A time that had passed on all their clocks but f, or 0 if that is unknown.
     """
 
     frontier: dict[Chain, int]
     written: dict[Chain, int]
+    passed_ms: int = 0
 
 
 def proposal_id(body: bytes) -> bytes:
@@ -90,9 +93,11 @@ def proposal_id(body: bytes) -> bytes:
     return hashlib.blake2b(body, digest_size=PROPOSAL_ID_BYTES, person=b"board-proposal").digest()
 
 
-def signed_bytes(proposal: bytes, differences: tuple[tuple[bytes, int, int], ...]) -> bytes:
+def signed_bytes(
+    proposal: bytes, differences: tuple[tuple[bytes, int, int], ...], wall_ms: int
+) -> bytes:
     """Return what a member signs for the proposal with this id."""
-    return proposal + encode(differences)
+    return proposal + encode((differences, wall_ms))
 
 
 class _Adopted:
@@ -120,7 +125,8 @@ class _Adopted:
                     frontier[writer, generation] = last
                 if writer == peer:
                     written[writer, generation] = last
-        return Stable(frontier, written)
+        clocks = sorted(signatures[peer].wall_ms for peer in peers)
+        return Stable(frontier, written, clocks[tolerated(len(clocks) + 1)] if clocks else 0)
 
 
 class Proposals:
@@ -260,9 +266,9 @@ class Proposals:
 
     # Signatures.
 
-    def _sign(self, newest: _Adopted, at: Instant) -> None:
+    def _sign(self, newest: _Adopted, now: Now) -> None:
         """Sign a proposal once this peer has its ops, or has waited and lacks only a few chains."""
-        mine, proposed = self._store.chains.prefixes(), newest.vector
+        mine, proposed, at = self._store.chains.prefixes(), newest.vector, now.monotonic_ns
         lacking = [chain for chain, last in proposed.items() if mine.get(chain, 0) < last]
         own = [it for it, last in mine.items() if it[0] == self._me and last > proposed.get(it, 0)]
         if lacking and at - newest.at < self._period_ns // 4:
@@ -270,8 +276,9 @@ class Proposals:
         if len(lacking) + len(own) > DIFFERENCES_LIMIT:
             return
         differences = tuple((*chain, mine.get(chain, 0)) for chain in sorted((*lacking, *own)))
-        signed = self._keyring.sign(SIGNATURE_DOMAIN, signed_bytes(newest.id, differences))
-        signature = newest.signatures[self._me] = Signature(self._me, differences, signed)
+        wall_ms = max(0, now.wall_ns // MILLISECOND_NS)
+        signed = self._keyring.sign(SIGNATURE_DOMAIN, signed_bytes(newest.id, differences, wall_ms))
+        signature = newest.signatures[self._me] = Signature(self._me, differences, wall_ms, signed)
         newest.heard_at = at
         # Members collect on this signature, so the ops that it covers must survive a power cut.
         self._outbox.persist(ProposalSigned(newest.number), sync=True)
@@ -292,7 +299,7 @@ class Proposals:
         for each in shown.signatures:
             if each.signer in newest.signatures or each.signer not in self._met:
                 continue
-            signed = signed_bytes(newest.id, each.differences)
+            signed = signed_bytes(newest.id, each.differences, each.wall_ms)
             if not self._keyring.verify(SIGNATURE_DOMAIN, each.signer, signed, each.signature):
                 self._outbox.blame(link, "a wrong signature for a proposal")
                 break
@@ -351,16 +358,17 @@ class Proposals:
 
     # Time.
 
-    def wake(self, at: Instant) -> None:
+    def wake(self, now: Now) -> None:
         """When due, forward the batch of signatures, sign, and ask for the missing signatures."""
         if (newest := self._newest) is None:
             return
+        at = now.monotonic_ns
         if self._forward_at is not None and self._forward_at <= at:
             self._forward(newest)
         if self._check_at is None or at < self._check_at:
             return
         if self._me not in newest.signatures:
-            self._sign(newest, at)
+            self._sign(newest, now)
         unsigned, period_ns = self._unsigned(newest), self._period_ns
         if unsigned and at - newest.heard_at >= 2 * self._batch_ns:
             self._ask(newest, unsigned)

@@ -54,6 +54,11 @@ class SharedClock:
         self._clocks: list[int] = []
         """The greatest of those offsets for each member, sorted."""
 
+    @property
+    def is_sampled(self) -> bool:
+        """Whether this peer usually hears the clocks of only some members."""
+        return self._overlay.forwards
+
     def heard(self, peer: bytes, wall_ms: int, now: Now) -> None:
         """Record the wall time that a member has reported. A time of 0 is ignored."""
         if wall_ms and (peer in self._heard or len(self._heard) < MEMBERS_LIMIT):
@@ -72,7 +77,7 @@ class SharedClock:
         own = (now.wall_ns - now.monotonic_ns) // MILLISECOND_NS
         clocks = self._clocks.copy()
         insort(clocks, own)
-        if clocks[-1] - clocks[0] >= CLOSE_MS and self._overlay.forwards:
+        if clocks[-1] - clocks[0] >= CLOSE_MS and self.is_sampled:
             at = bisect_left(clocks, own)
             clocks[at:at] = [own] * (len(self._members) - len(self._clocks))
         # Of two middle clocks take the later one, because a clock that was never set is behind.
@@ -115,8 +120,11 @@ class SharedClock:
         """Return whether `wall_ms` has passed on all clocks, except those of f possible liars.
 
         Garbage collection waits for this, and not just for the median. If few members have
-        reported, the median may be a clock that is an hour ahead.
+        reported, the median may be a clock that is an hour ahead. A sample may have more than f
+        liars, so it does not count, and collection takes all members' clocks from `proposals`.
         """
+        if self.is_sampled:
+            return wall_ms < now.wall_ns // MILLISECOND_NS + self.ahead_ms
         own = (now.wall_ns - now.monotonic_ns) // MILLISECOND_NS
         clocks = sorted((*self._clocks, own))
         least_ahead_ms = min(self.ahead_ms, clocks[tolerated(len(clocks))] - own)

@@ -87,7 +87,9 @@ def messages() -> list[msgspec.Struct]:
     frontier = encode(Frontier(READER.peer, 4, (chain,), (), b"l" * 16))
     proposal = encode(Proposal(READER.peer, WALL_MS, (chain,)))
     differences = ((WRITER.peer, GENERATION, 13),)
-    signed = WRITER.sign(SIGNATURE_DOMAIN, signed_bytes(proposal_id(proposal), differences))
+    signed = WRITER.sign(
+        SIGNATURE_DOMAIN, signed_bytes(proposal_id(proposal), differences, WALL_MS)
+    )
     described = Described(
         WRITER.peer, GENERATION, 1, 11,
         (Omitted(1, 1, Dot(WRITER.peer, GENERATION, 10)), Omitted(4, 5)),
@@ -113,7 +115,9 @@ def messages() -> list[msgspec.Struct]:
         DigestShown(11, BoardDigest((chain,), floor, b"l" * 16), True),
         AskStatement(),
         ProposalShown(proposal, READER.sign(PROPOSAL_DOMAIN, proposal)),
-        SignaturesShown(proposal_id(proposal), (Signature(WRITER.peer, differences, signed),)),
+        SignaturesShown(
+            proposal_id(proposal), (Signature(WRITER.peer, differences, WALL_MS, signed),)
+        ),
         AskSignatures(WALL_MS, proposal_id(proposal), WRITER.peer[:4]),
         AskBatches(True),
         ShortDigest(bytes(range(128)), b"l" * 16, WALL_MS >> 12, b"e" * 16, b"r" * 8, WALL_MS),

@@ -5,6 +5,7 @@ import pytest
 
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.messages import ShortDigest
+from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.sync.shared_clock import APART_MS, CLOSE_MS, HEARD, SharedClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.wire import encode
@@ -175,3 +176,26 @@ def test_in_a_large_mesh_a_wrong_clock_is_corrected_by_a_majority_of_all():
     set_clocks(boards, [], 0)
     boards.wait(20)
     assert one.board.ahead_ms == 0
+
+
+def expiring_in_a_line(count, ttl_ms):
+    boards = in_a_line(count, BoardParameters(frontier_interval_ns=5 * SECOND_NS))
+    boards.write(boards.peers[-1], Edit("default/a", "put", encode(1), ttl_ms=ttl_ms))
+    boards.wait(3)
+    return boards
+
+
+def test_a_wrong_clock_that_all_neighbours_confirm_collects_nothing_early():
+    boards = expiring_in_a_line(10, ttl_ms=300_000)
+    one = boards.peers[0]
+    set_clocks(boards, boards.peers[:3], MINUTES)
+    boards.wait(120)
+    assert one.board.ahead_ms == 0
+    assert [op.key for op, _ in one.board.replica.live()] == ["default/a"]
+
+
+def test_neighbours_whose_clocks_are_behind_do_not_hold_up_collection():
+    boards = expiring_in_a_line(10, ttl_ms=1000)
+    set_clocks(boards, boards.peers[1:3], -MINUTES)
+    boards.wait(150)
+    assert not list(boards.peers[0].board.replica.live())
