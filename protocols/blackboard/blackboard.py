@@ -392,7 +392,9 @@ class Blackboard:
             case BucketSums():
                 self._short_digests.take_sums(link, message)
             case BucketsShown():
-                self._short_digests.take_buckets(link, message, now, not self._repair.is_resetting)
+                repair = self._repair
+                is_resetting = repair.is_resetting or repair.is_reset_to(self._anti_entropy.source)
+                self._short_digests.take_buckets(link, message, now, may_ask=not is_resetting)
             case AskDigest():
                 self.freshness.answer(link, message, now)
             case DigestShown():

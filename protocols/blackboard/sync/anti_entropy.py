@@ -8,7 +8,7 @@ replies with its own digest. In a mesh that forwards, `short_digests` does the c
 A peer pulls from one member at a time, in a *session*, and asks for each piece only after the
 previous one has arrived. The window of `mesh.core.bulk` keeps a long transfer from delaying other
 messages. A *partial* session pulls what `short_digests` has found missing. It repairs the tree of
-pushes, so another member soon takes it over if it brings nothing.
+pushes, so it takes over from any session that has lately brought nothing.
 
 Each piece is a *delta*, which describes ranges of chains. For every op in those ranges, it either
 contains the op or *omits* it as superseded. Replicas keep only live ops, so for an omitted range
@@ -68,7 +68,7 @@ LEAST_BYTES_PER_SECOND = 256 * 1024
 SLOW_PIECE_NS = 60 * SECOND_NS
 """How much longer a session may last while its member's data is arriving, but slowly."""
 TAKEOVER_NS = 250 * MILLISECOND_NS
-"""The least time without new ops after which another member may take over a partial session."""
+"""The least time without new ops after which a partial session may take over from another."""
 
 
 def jittered(interval_ns: int, rng: random.Random) -> int:
@@ -296,14 +296,21 @@ class AntiEntropy:
         return self._session is not before
 
     def is_overdue(self, now: Instant) -> bool:
-        """Return whether a partial session has brought nothing for so long that it can be replaced.
+        """Return whether the session has brought nothing for so long that it can be replaced.
 
         A member that was replaced waits for its turn, so the last of many slow ones may finish.
         """
         session = self._session
-        if session is None or not session.is_partial or session.resumes_at is not None:
+        if session is None or session.resumes_at is not None:
             return False
-        return now - session.useful_at >= TAKEOVER_NS + self._lags.of(session.peer, now)
+        # If this peer's own line is slow, another member would only send the same ops again.
+        lag_ns = max(self._lags.of(it, now) for it in (session.peer, *self._overlay.neighbours()))
+        return now - session.useful_at >= TAKEOVER_NS + lag_ns
+
+    @property
+    def source(self) -> bytes:
+        """The member from which this peer is pulling ops, or nothing."""
+        return b"" if self._session is None else self._session.peer
 
     def _abandon(self, session: Session, now: Instant) -> None:
         self._turns.kept_waiting(session.peer, now)

@@ -12,7 +12,8 @@ So the cost of a comparison follows the number of differences, and hardly that o
 These rounds repair the tree over which writes are pushed (`pushes`), as the lazy pushes of Plumtree
 do (Leitão et al. 2007). A peer whose copy has changed begins one after `QUICK_NS`, and the interval
 then doubles. It takes its neighbours in turn, and the overlay's stranger in every fourth round.
-If a member shows ops and then does not send them, the peer compares with all its neighbours.
+If a member shows ops and then does not send them, the peer compares with all its neighbours. It
+pulls only from members that it has chosen itself, so distant liars cannot keep it busy.
 
 Deviations from Plumtree: the messages carry checksums instead of ids, so their size does not grow
 with the rate of writes. A repair does not change the tree, so a liar cannot attract its branches.
@@ -38,12 +39,13 @@ from protocols.blackboard.sync.anti_entropy import TAKEOVER_NS, AntiEntropy, jit
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.sync.vector_tree import VectorTree, bucket_of, differing
 from protocols.blackboard.writes.writers import Writers
-from protocols.machine import MILLISECOND_NS, NEVER, Instant, Now
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
 from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
 
 QUICK_NS = 200 * MILLISECOND_NS
 STRANGER_ROUNDS = 4
+WHOLES_KEPT_NS = 60 * SECOND_NS
 
 
 class ShortDigests:
@@ -88,8 +90,10 @@ class ShortDigests:
         self._pulled_at: Instant = 0
         self._check_at = NEVER
         """When to look whether the partial session that began at `_pulled_at` is overdue."""
-        self._whole_at: Instant = 0
-        self._whole_pause_ns = QUICK_NS
+        self._hurried: bytes | None = None
+        """The writer that was last asked for a waiting reader."""
+        self._wholes: dict[bytes, tuple[Instant, int]] = {}
+        """For each member that has got a whole digest, when it may get another, and the pause."""
 
     # Beginning a comparison.
 
@@ -124,6 +128,7 @@ class ShortDigests:
 
     def hurry(self, writer: bytes | None, now: Now) -> None:
         """Compare with a neighbour, and with `writer` if one is given, because a reader waits."""
+        self._hurried = writer or self._hurried
         for peer in dict.fromkeys((self._next_neighbour(), writer)):
             if peer is not None and peer in self._members:
                 self._outbox.send(peer, self._digest(now))
@@ -187,7 +192,8 @@ class ShortDigests:
         at, buckets = now.monotonic_ns, dict.fromkeys(shown.buckets)
         mine = self.tree.known_in(buckets)
         vector = [each for each in shown.vector if bucket_of(each.chain) in buckets]
-        if more := [each for each in vector if lacks(mine, each)]:
+        is_chosen = link in (*self._overlay.neighbours(), self._overlay.stranger, self._hurried)
+        if is_chosen and (more := [each for each in vector if lacks(mine, each)]):
             self._compare_within(self._parameters.sync_interval_ns, at)
             none = IntervalSet()
             if any(each.prefix > mine.get(each.chain, none).prefix for each in shown.floor):
@@ -202,14 +208,11 @@ class ShortDigests:
 
     def _send_whole(self, link: bytes, now: Now) -> None:
         """Exchange whole digests with a member, at growing intervals while the need lasts."""
-        at, longest_ns = now.monotonic_ns, self._parameters.sync_rest_ns
-        if at < self._whole_at:
-            return
-        if at - self._whole_at > 4 * longest_ns:
-            self._whole_pause_ns = QUICK_NS
-        self._whole_at = at + self._whole_pause_ns
-        self._whole_pause_ns = min(2 * self._whole_pause_ns, longest_ns)
-        self._outbox.send(link, self._anti_entropy.digest(is_reply_wanted=True, now=now))
+        at = now.monotonic_ns
+        due, pause_ns = self._wholes.get(link, (at, self._parameters.sync_interval_ns))
+        if due <= at:
+            self._wholes[link] = at + pause_ns, min(2 * pause_ns, self._parameters.sync_rest_ns)
+            self._outbox.send(link, self._anti_entropy.digest(is_reply_wanted=True, now=now))
 
     # Time.
 
@@ -232,6 +235,8 @@ class ShortDigests:
 
     def _begin_round(self, now: Now) -> None:
         self._rounds += 1
+        oldest = now.monotonic_ns - WHOLES_KEPT_NS
+        self._wholes = {peer: it for peer, it in self._wholes.items() if it[0] > oldest}
         stranger = None if self._rounds % STRANGER_ROUNDS else self._overlay.stranger
         if (partner := stranger or self._next_neighbour()) is not None:
             self._outbox.send(partner, self._digest(now))

@@ -6,6 +6,7 @@ from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import PeerReset
 from protocols.blackboard.log.ops import Op
 from protocols.blackboard.log.segments import NO_HEADER, write_segment
+from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import (
     AskDelta,
     BoardDigest,
@@ -110,6 +111,34 @@ def test_the_last_of_many_slow_members_may_finish_and_late_ops_count():
     sender, delta = late[0]
     boards.carry(peer, peer.board.receive(sender.peer, sender.peer, delta, boards.now))
     assert boards.value(peer, "a") == 1
+
+
+def test_distant_liars_do_not_keep_a_peer_from_pulling():
+    boards = in_a_line(16)
+    one, liars = boards.peers[0], boards.peers[9:]
+    watch(boards, lambda _, to, it: to in liars or (to is one and isinstance(it, Push)))
+    far = (Reach(liars[0].peer, 1, 9),)
+    lies = BoardDigest(far, (), b""), BucketsShown(bytes(range(256)), far, (), False)
+    for step in range(100):
+        liar = liars[step % len(liars)].peer
+        for lie in lies:
+            boards.carry(one, one.board.receive(liar, liar, lie, boards.now))
+        if step == 0:
+            boards.put(boards.peers[1], "a", 1)
+        boards.wait(0.01)
+    assert boards.value(one, "a") == 1
+
+
+def test_a_liar_gets_whole_digests_ever_more_rarely_and_others_still_get_theirs():
+    boards = in_a_line(4)
+    one, liar, other = boards.peers[:3]
+    sent = watch(boards, lambda *_: True)
+    lie = ShortDigest(bytes(128), b"other", 0, b"", b"", 0)
+    for member in [liar] * 200 + [other]:
+        boards.carry(one, one.board.receive(member.peer, member.peer, lie, boards.now))
+        boards.wait(0.1)
+    wholes = [to for _, to, message in sent if isinstance(message, BoardDigest)]
+    assert wholes == [liar] * 5 + [other]
 
 
 def test_a_peer_that_has_missed_a_collected_delete_is_reset():
