@@ -170,9 +170,9 @@ class Chains:
         else:
             return ""
         return (
-            f"this peer cannot begin to write to the blackboard, which has reached the limit of "
-            f"{limit}: write at a peer that has written since it started, or restore a backup "
-            "into a new mesh"
+            "this peer cannot begin to write to the blackboard, which has reached the limit of "
+            f"{limit}: write at a peer that has written since it started, or restore a backup, "
+            "which keeps only the generations that have live entries"
         )
 
     def known(self) -> dict[Chain, IntervalSet]:

@@ -23,7 +23,7 @@ from protocols.blackboard.messages import (
     SignaturesShown,
 )
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.records import FrontierHeard
+from protocols.blackboard.records import FrontierHeard, SpanPassed
 from protocols.blackboard.sync.proposals import ADOPTED_LIMIT, PROPOSAL_DOMAIN
 from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import SECOND_NS
@@ -310,6 +310,22 @@ def test_a_reset_in_a_large_mesh_takes_f_plus_one_of_all_members_and_asks_few_mo
     (reset,) = told(late, PeerReset)
     assert boards.value(late, "a") is None
     assert 8 <= len(reset.agreed_by) <= len(set(asked)) <= 12
+
+
+def test_a_large_mesh_outvotes_a_peer_that_has_kept_a_collected_value():
+    boards = in_a_line(16)
+    odd, one, *_ = boards.peers
+    boards.put(one, "a", 1)
+    boards.wait(10)
+    disk = list(odd.disk)
+    boards.write(one, Edit("default/a", "delete"))
+    boards.wait(20)
+    ((writer, generation),) = one.board.prefixes()
+    odd.restart(boards.now, [*disk, encode(SpanPassed(writer, generation, 2, 2))])
+    assert boards.value(odd, "a") == 1
+    boards.meet(*boards.peers)
+    boards.wait(40)
+    assert [boards.value(peer, "a") for peer in boards.peers] == [None] * 16
 
 
 def test_a_minority_that_answers_first_does_not_outvote_a_peers_checksum():
