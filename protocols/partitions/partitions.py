@@ -487,6 +487,8 @@ class Partitions:
             self._publish(now)
         if replicas is None:
             return self._outbox.take()
+        if 0 < self._tick_at <= at and self._context.lateness.note_tick(at - self._tick_at, at):
+            replicas.touch_all()
         replicas.wake(at)
         if self._tick_at <= at:
             self._tick_at = at + until_next_tick(now.wall_ns, self._parameters.heartbeat_ns)

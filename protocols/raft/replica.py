@@ -314,32 +314,36 @@ class Replica:
 
     # Time
 
-    def deadline(self) -> int | None:
-        """Return when `wake` must next be called, or None if it need not be."""
+    def deadline(self, slack_ns: int = 0) -> int | None:
+        """Return when `wake` must next be called with this slack, or None if it need not be."""
+        deadline_ns = self._deadline_ns + (0 if self.leader is None else slack_ns)
         if self.transfer_target is not None:
-            return min(self._deadline_ns, self._transfer_deadline_ns)
+            return min(deadline_ns, self._transfer_deadline_ns)
         if self._spares_due_ns is not None:
             last_index = self._log.last_index
             for progress in self._followers.values():
                 if progress.is_spare and progress.next_index <= last_index:
-                    return min(self._deadline_ns, self._spares_due_ns)
+                    return min(deadline_ns, self._spares_due_ns)
         if self.role is Role.LEADER or self._may_campaign():
-            return self._deadline_ns
+            return deadline_ns
         return None
 
-    def wake(self, now: int) -> None:
-        """Handle expired timers: elections, quorum checks, leadership transfer and spares."""
+    def wake(self, now: int, slack_ns: int = 0) -> None:
+        """Handle expired timers: elections, quorum checks, leadership transfer and spares.
+
+        A follower waits `slack_ns` longer for its leader, and a leader for its quorum.
+        """
         if self.transfer_target is not None and now >= self._transfer_deadline_ns:
             self._cancel_transfer(now)
         self.release_due_spares(now)
-        if now < self._deadline_ns:
+        if now < self._deadline_ns + (0 if self.leader is None else slack_ns):
             return
         if self.role is Role.LEADER:
             self._check_quorum(now)
         elif self._may_campaign():
             self._become_pre_candidate(now)
 
-    def heartbeat(self, now: int) -> None:
+    def heartbeat(self, now: int, slack_ns: int = 0) -> None:
         """At a leader, send a heartbeat to every follower.
 
         A follower that is behind is sent one `Append` when it responds, which repairs
@@ -347,7 +351,7 @@ class Replica:
         """
         if self.role is not Role.LEADER:
             return
-        self.wake(now)
+        self.wake(now, slack_ns)
         for follower, progress in self._followers.items():
             progress.retries_on_response = (
                 progress.match_index < self._log.last_index or progress.state is Flow.PROBE

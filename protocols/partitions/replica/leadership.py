@@ -95,7 +95,7 @@ class Leadership:
         """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
         if self._context.troubles.withdrawn or self.replacement.paused_since:
             self.replacement.pause_withdrawn(now)
-        self._raft.heartbeat(now)
+        self._raft.heartbeat(now, self._context.lateness.slack_ns)
         self._raft.check_quorum_early(now, self._context.parameters.heartbeat_ns)
         self.snapshots.tick(now)
         self.repair.tick(now)
@@ -114,7 +114,7 @@ class Leadership:
             ):
                 voters = self._raft.configuration.voters
                 self.hand_over(now, among=[each for each in voters if self._may_succeed(each, now)])
-            elif now >= self._balance_at:
+            elif now >= self._balance_at and not self._context.lateness.slack_ns:
                 self._give_way(now, up_since=now - self._context.parameters.balance_ns)
             self.replacement.tick(self.route, now)
 

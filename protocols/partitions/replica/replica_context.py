@@ -8,6 +8,7 @@ import msgspec
 from protocols.partitions.membership.members import Members
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.replica.disk_space import Space
+from protocols.partitions.replica.lateness import Lateness
 from protocols.partitions.replica.leader_choice import LeaderPlan, suitable_leaders
 from protocols.partitions.replica.raft_outbox import RaftOutbox
 from protocols.partitions.replica.troubles import Troubles
@@ -31,6 +32,7 @@ class ReplicaContext(msgspec.Struct, frozen=True):
     round_trips: RoundTrips
     troubles: Troubles
     plan: LeaderPlan
+    lateness: Lateness
 
     @classmethod
     def of(
@@ -58,6 +60,7 @@ class ReplicaContext(msgspec.Struct, frozen=True):
             trips,
             troubles,
             LeaderPlan(members),
+            Lateness(parameters),
         )
 
     def tell(self, concerned: Iterable[bytes], message: msgspec.Struct) -> None:

@@ -158,13 +158,13 @@ class RunningReplica:
         elif raft.term != self._voted_term and raft.vote is not None:
             self._voted_term, self._voted_at = raft.term, now
             self._open_elections += 1
-        deadline = raft.deadline()
+        deadline = raft.deadline(self._context.lateness.slack_ns)
         self.due = self._early_vote_at if deadline is None else min(deadline, self._early_vote_at)
 
     def wake(self, now: Instant) -> None:
         """Do what is due."""
         raft = self.raft
-        raft.wake(now)
+        raft.wake(now, self._context.lateness.slack_ns)
         if self._early_vote_at > now:
             return
         if self._open_elections:
