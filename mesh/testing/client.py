@@ -142,7 +142,7 @@ class VirtualTransport:
         self._problems = ""
         self._next_try = 0.0
         self._silent_since: float | None = None
-        self._closed = False
+        self.is_closed = False
         self.seen: set[str] = set()
         """The tasks whose ends the test gets."""
 
@@ -185,7 +185,7 @@ class VirtualTransport:
 
     def close(self) -> None:
         """Closes the connection, and notifies the calls that are waiting."""
-        self._closed = True
+        self.is_closed = True
         self._drop()
 
     def do(self, act: Callable[[], object]) -> None:
@@ -218,7 +218,7 @@ class VirtualTransport:
         )
 
     def _wait_for(self, done: Callable[[], object], timeout: float | None) -> bool:
-        if self._closed:
+        if self.is_closed:
             raise ConnectionLost("the client is closed: open another one")
         begun = self._core.clock()
 
@@ -244,7 +244,7 @@ class VirtualTransport:
         """Returns the virtual time at which `pump` must be called next, or None."""
         now = self._core.clock()
         wanted = [at for at in (self._core.due(),) if at is not None]
-        if self._closed or self._core.denial:
+        if self.is_closed or self._core.denial:
             return None
         if self._link is None:
             wanted.append(self._next_try)
@@ -260,7 +260,7 @@ class VirtualTransport:
         Individual pings are not simulated: a running peer counts as answering them, and a paused
         one does not.
         """
-        if self._closed or self._core.denial:
+        if self.is_closed or self._core.denial:
             return
         now = self._core.clock()
         link = self._link

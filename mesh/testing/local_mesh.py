@@ -156,6 +156,8 @@ class LocalMesh(Faults):
         found_electorate(world, self._rng, electors)
         self._invariants.begin(world)
         self._transports: list[VirtualTransport] = []
+        self._open: list[VirtualTransport] = []
+        """Those that were not closed when time last began to pass. Each event looks at them."""
         self._client: Client | None = None
         self._broken_by: BaseException | None = None
         """What ended the test from within. A test that catches it gets it again at the end."""
@@ -225,6 +227,7 @@ class LocalMesh(Faults):
         transport = VirtualTransport(core, self._world, self._advance, self._patience, home)
         client = LocalClient(core, transport)
         self._transports.append(transport)
+        self._open.append(transport)
         if token is not None:
             transport.await_grant()
         return client
@@ -341,9 +344,10 @@ class LocalMesh(Faults):
         world = self._world
         until = world.now + round(seconds * SECOND_NS)
         self._waits.begin()
+        self._open = [each for each in self._open if not each.is_closed]
         while True:
             wanted = until
-            for transport in self._transports:
+            for transport in self._open:
                 transport.pump()
                 due = transport.due()
                 if due is not None and due < wanted:
