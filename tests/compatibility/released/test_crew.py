@@ -44,7 +44,8 @@ def test_nothing_lands_twice_or_is_paid_for_twice(release, is_peer_killed, tmp_p
         agents = {"ann": coder, "bob": {"command": "echo APPROVE", "slots": 0}}
         publish = 'echo "$MESH_ITEM" >> "$NOTES/published"'
         test = f"{held('tested', 'testing')}; {NO_BUGS}"
-        shop.configure(agents, test=test, reviewers="bob", publish=publish)
+        no_base = {} if release == EIGHTH else {"base": ""}  # Later crews follow one by default.
+        shop.configure(agents, test=test, reviewers="bob", publish=publish, **no_base)
         shop.backlog("Landed", "Protected", "Tested", "Working", "Unbegun\nafter: working")
 
         shop.command = (release.installed(), "-m", "mesh.cli")

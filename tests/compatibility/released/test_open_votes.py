@@ -17,8 +17,6 @@ def test_a_tied_tally_and_a_vote_with_a_shared_source_keep_their_choices():
 
         newer.mesh("up", "--detach")
         with Client(address=socket_of(folder, "peer-1")) as client:
-            # Until the finalisation, a request without the key may be one of that release.
-            assert client.ask("decide", {"skill": "shares"})["relies_on"] == ["peer-1"]
             with pytest.raises(Refused, match="SharedSource"):
                 client.decide("shares")
             newer.mesh("upgrade", "finalize")

@@ -27,9 +27,7 @@ def test_what_release_0_6_has_granted_asked_and_keyed_keeps_its_terms():
 
         def begin(older):
             tokens = [older.mesh("token", "create", it).rows[0]["token"] for it in ("ada", "bob")]
-            with connect(tokens[0]) as ada:
-                task = ada.submit("refund").id
-                return tokens, task, question_of(ada, task), ada.call("statement")
+            return tokens, *older.program("start_refund.py", tokens[0])
 
         agents = [PROGRAMS / "open_runs/refunds.py"]
         tokens, task, question, statement = upgraded(EIGHTH, folder, agents, begin)

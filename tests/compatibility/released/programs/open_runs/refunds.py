@@ -1,4 +1,4 @@
-"""Questions and a handler's key, for customers with tokens. The last release loads this too."""
+"""Questions and a handler's key, for customers with tokens. Release 0.6 loads this too."""
 
 import os
 
