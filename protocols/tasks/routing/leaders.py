@@ -200,17 +200,14 @@ class Leaders(Part):
     def knowing(self, now: int) -> tuple[bytes, ...]:
         """Return this peer, and the live members that may have any task or cached result.
 
-        In a large mesh, these are the leaders and the members that say so. While a partition has
-        no leader, any member may just have begun to keep the tasks of its clients.
+        In a large mesh, these are the leaders and the members that say so. A leader that is slow
+        or missing is no reason to ask the others, which would only add to an overload.
         """
         everybody = self._catalogue.everybody()
         if not (self.asks_few and self.count):
             return everybody
-        leaders = {self.of(partition, now) for partition in range(self.count)}
-        if b"" in leaders:
-            return everybody
-        keepers = self._keepers(now)
-        return tuple([it for it in everybody if it in keepers or it in leaders or it == self._me])
+        known, keepers = {self._me, *self.every()}, self._keepers(now)
+        return tuple([peer for peer in everybody if peer in known or peer in keepers])
 
     def serving(self, member: bytes) -> tuple[bytes, bool]:
         """Return the one leader that looks after a member, and whether it only stands in.

@@ -73,6 +73,17 @@ def test_a_list_has_the_task_of_a_voter_that_leads_nothing(mesh, asked):
     assert len(asked[messages.TasksWanted]) < PEERS
 
 
+def test_a_list_has_the_local_tasks_of_peers_that_have_restarted(mesh):
+    mesh.client.decide(double, {"n": 2})
+    mesh.run(1)
+    for peer in mesh.peers[:7]:
+        mesh.kill(peer)
+        mesh.restart(peer)
+        mesh.run(2)
+    mesh.run(15)
+    assert len(mesh.connect(mesh.peers[-1]).tasks()) == 7
+
+
 def test_equal_calls_at_all_peers_share_one_execution(mesh, asked):
     handles = [mesh.connect(peer).submit(costly, n=7) for peer in mesh.peers]
     assert {each.result() for each in handles} == {7}

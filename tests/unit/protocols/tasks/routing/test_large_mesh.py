@@ -5,7 +5,7 @@ from collections import Counter
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import only
 from protocols.tasks.commands import AskLeader, RefusedJobEnded
-from protocols.tasks.messages import MovingJob, PausesStored, PausesTold, SpentLate
+from protocols.tasks.messages import MovingJob, PausesStored, PausesTold, SpentLate, TasksWanted
 from protocols.tasks.operations.pause import HOME, ChangePause
 from protocols.tasks.pause_table import SKILL, Pause
 from protocols.wire import encode
@@ -57,3 +57,12 @@ def test_a_late_cost_goes_to_the_leaders_and_only_seldom_to_all():
     assert {to for _, to in sent(made, SpentLate)} == set("abc")
     made.run(400 * SECOND_NS)
     assert Counter(to for _, to in sent(made, SpentLate))["x"] == 2
+
+
+def test_a_list_names_the_partitions_without_a_leader_and_asks_no_further_members():
+    made = large()
+    made.crash("b")
+    made.crash("c")
+    made.run(10 * SECOND_NS)
+    assert made.listed("p").unavailable
+    assert {to for _, to in sent(made, TasksWanted)} <= set("abc")
