@@ -14,8 +14,8 @@ from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
 
 AHEAD_MS = 3600 * 1000
-SURELY_HEARD = 8
-"""So many forgeries are not all lost on the way, or known already."""
+SURELY_HEARD = 20
+"""So many forgeries for honest peers are not all lost on the way."""
 
 _STARTS = tuple(encode(tag_of(kind)) for kind in (Push, ShortDigest, BucketsShown))
 _decode = msgspec.msgpack.Decoder(Push | ShortDigest | BucketsShown).decode
@@ -31,10 +31,17 @@ class Tamperer(Adversary):
         self, world: World, peer: SimulatedPeer, to: bytes, messages: tuple[bytes, ...]
     ) -> tuple[bytes, ...]:
         """Alter others' segments, and its part in every comparison."""
-        return tuple(
+        before = self._forged
+        leaving = tuple(
             encode(self._altered(world, peer, _decode(it))) if it.startswith(_STARTS, 1) else it
             for it in messages
         )
+        receiver = world.by_id.get(to)
+        if receiver is None or receiver.liar is not None or not receiver.is_running:
+            self._forged = before  # All its branches may be liars, whose blame does not count.
+        if self._forged >= SURELY_HEARD:
+            self.offences = ("operations are not those",)
+        return leaving
 
     def _altered(
         self, world: World, peer: SimulatedPeer, message: Push | ShortDigest | BucketsShown
@@ -62,7 +69,5 @@ class Tamperer(Adversary):
         if rng.random() < 0.5:
             return replace(part, header=replace(part.header, signature=rng.randbytes(64)))
         self._forged += 1
-        if self._forged >= SURELY_HEARD:
-            self.offences = ("operations are not those",)
         forged = replace(decode_op(bytes(part.ops[0])), value=encode("tampered"))
         return replace(part, ops=(msgspec.Raw(encode(forged)),))
