@@ -30,7 +30,7 @@ NAMED = (
 """The manual names these outside the public modules, or a peer imports them to run an agent."""
 HELD = {"board": "Board", "board.strong": "StrongBoard", "blobs": "Blobs", "tokens": "Tokens"}
 """The entries that describe what clients and contexts hold, in their asynchronous form too."""
-BREAKS = {}
+BREAKS = {"LocalMesh.: electors": "A new mesh has at most seven electors"}
 """Each finding that is a deliberate break, with words of its line in the changelog."""
 
 
