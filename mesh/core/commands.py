@@ -4,7 +4,9 @@ from typing import Literal
 
 import msgspec
 
+from protocols.gossip.commands import Contact
 from protocols.versions import Software
+from protocols.wire import Signed
 
 TwoWayState = Literal["open", "needless", "closed"]
 
@@ -15,6 +17,13 @@ class Announce(msgspec.Struct, frozen=True):
     name: str
     door: str
     data_port: int = 0
+
+
+class JoinTogether(msgspec.Struct, frozen=True):
+    """Join through these contacts, and with the unverified records of peers that start too."""
+
+    contacts: tuple[Contact, ...]
+    records: tuple[Signed, ...]
 
 
 class ShowSoftware(msgspec.Struct, frozen=True):

@@ -29,6 +29,7 @@ from mesh.core.admission import Admission, Admitted, described
 from mesh.core.bulk.traffic import SESSION_BITS, BulkTraffic
 from mesh.core.commands import (
     Announce,
+    JoinTogether,
     LinkClosed,
     LinkOpened,
     LinkUnanswered,
@@ -76,7 +77,7 @@ from protocols.blackboard.commands import CloseSegment, WriteBoard
 from protocols.blackboard.events import EntriesChanged
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
-from protocols.gossip.commands import Advertise, Contact, DataMoved
+from protocols.gossip.commands import Advertise, Contact, DataMoved, Join
 from protocols.gossip.events import AnsweredIndirectly, PeerRevoked
 from protocols.gossip.messages import Ack, MemberRecord
 from protocols.identity import Keyring
@@ -100,7 +101,7 @@ from protocols.tasks.events import AgentsJudged
 from protocols.tasks.skills.adverts import advertised, with_lacking_labels
 from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
-from protocols.wire import decode_frame, tag_of
+from protocols.wire import Signed, Verified, decode_frame, encode, tag_of
 
 STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
@@ -287,6 +288,9 @@ class PeerCore:
                 self._enqueue([(TASKS, SetName(command.name))])
                 self._enqueue([(name, self._myself()) for name in (PARTITIONS, BLOBS)])
                 self._advertise()
+            case JoinTogether():
+                met = tuple(self._admitted_records(command.records, now))
+                self._enqueue([(GOSSIP, Join(command.contacts, met))])
             case ShowSoftware():
                 self._barrier.change(command.software)
                 self._advertise()
@@ -481,6 +485,20 @@ class PeerCore:
         elif name == GOSSIP:
             self._barrier.level.clear()
         return now
+
+    def _admitted_records(
+        self, records: Iterable[Signed], now: Now
+    ) -> Iterator[Verified[MemberRecord]]:
+        """Yield those member records that would be admitted if their authors had sent them."""
+        for record in records:
+            try:
+                admitted = self._admission.admit(record.author, encode(record), now, bulk=False)
+            except Malformed as error:
+                self._blame(record.author, f"malformed message: {error}")
+                continue
+            is_record = admitted is not None and admitted.kind is MemberRecord
+            if admitted and is_record and self._barrier.admits(record.author, admitted):
+                yield admitted.message
 
     def _hear_clock(self, peer: bytes, ack: Ack, now: Now) -> None:
         heard = ClockHeard(peer, ack.nonce, ack.wall_ms * MILLISECOND_NS)

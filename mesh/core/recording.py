@@ -27,6 +27,7 @@ import xxhash
 
 from mesh.core.commands import (
     Announce,
+    JoinTogether,
     LinkClosed,
     LinkOpened,
     LinkUnanswered,
@@ -186,6 +187,7 @@ _decode_steps = msgspec.msgpack.Decoder(Steps).decode
 _COMMANDS: tuple[type[msgspec.Struct], ...] = (
     *COMMANDS,
     Announce,
+    JoinTogether,
     LinkOpened,
     LinkClosed,
     LinkUnanswered,

@@ -20,7 +20,8 @@ relays, rests while nothing is sent, and then ends.
 
 A searching peer probes the link and three other members after 250 ms, and again at intervals that
 grow by half. In a large mesh those are neighbours of the member (`Gossip.go_betweens`). A link that
-was dialled only for a search starts no search itself, or one slow peer would set off all others.
+was dialled only for a search starts no search itself, or one slow peer would set off all others. A
+peer that seems slow itself first gives the link up to eight seconds more (`Gossip.patience_ns`).
 The peer takes a relay after 500 ms without a direct answer. It then probes both paths every second,
 tries other members after 1.5 s of silence, and gives up after 4 s. Each of the two peers chooses
 its own detour, and logs changes as `core.detour-changed`.
@@ -232,7 +233,8 @@ class Relay:
         """Test the direct link to a member. `candidate` seems to reach it, if it is given."""
         if peer in self._detours or not self._gossip.is_alive(peer) or self._standing(peer):
             return
-        self._detours[peer] = Detour(candidate, now, now, now)
+        search_at = now + self._gossip.patience_ns
+        self._detours[peer] = Detour(candidate, now, search_at, search_at)
         self._send(peer, encode(PathProbe(self._stamp(now))))
         self._tick_soon(now)
 

@@ -22,10 +22,10 @@ or laptops on one network would vouch for each other. Three members can still ma
 That is why the mark never removes a replica, and why members that can dial such a peer still do.
 
 An idle outbound-only peer talks only to its relays. They alone probe it, and it compares gossip and
-the blackboard only with them. Unless it has replicas, leaders repeat their routes to it every two
-minutes instead of every five seconds. Beside four servers, that comes to 59 MB a day, counted at
-its network interface in both directions together over two minutes. A peer with replicas also
-exchanges Raft's heartbeats.
+the blackboard only with them. Unless it has replicas, the leaders of a small mesh repeat their
+routes to it every two minutes instead of every five seconds. Beside four servers, that comes to 59
+MB a day, counted at its network interface in both directions together over two minutes. A peer with
+replicas also exchanges Raft's heartbeats.
 
 A member that can dial such a peer after all uses that link, and tries every five minutes. A refused
 connection to its address says nothing about its process, because the address may be another host's.
@@ -125,7 +125,8 @@ class TwoWayLinks:
     def doubt(self, peer: bytes, now: Instant, wait_ns: int = SILENCE_NS) -> None:
         """Ask a member for a link, unless it is heard from soon."""
         if peer not in self._open and (peer in self.silent or len(self.silent) < MEMBERS_LIMIT):
-            self._plan(self.silent.setdefault(peer, _Retry()), now + wait_ns)
+            due = now + wait_ns + self._gossip.patience_ns
+            self._plan(self.silent.setdefault(peer, _Retry()), due)
 
     def link_opened(self, peer: bytes, now: Instant) -> None:
         """Take note that this peer can dial another. Whether that can answer is still open."""

@@ -3,9 +3,10 @@
 import msgspec
 
 from protocols.gossip.held_keys import HeldKeys
+from protocols.gossip.messages import MemberRecord
 from protocols.signals import SkillAdvert
 from protocols.versions import Software
-from protocols.wire import Signed
+from protocols.wire import Signed, Verified
 
 
 class Contact(msgspec.Struct, frozen=True):
@@ -20,9 +21,14 @@ class Contact(msgspec.Struct, frozen=True):
 
 
 class Join(msgspec.Struct, frozen=True):
-    """Join the mesh by sending this peer's record to these contacts."""
+    """Join the mesh by sending this peer's record to these contacts.
+
+    Attributes:
+        met: The records of peers that start with this one, and get each other's in the same way.
+    """
 
     contacts: tuple[Contact, ...]
+    met: tuple[Verified[MemberRecord], ...] = ()
 
 
 class Advertise(msgspec.Struct, frozen=True):

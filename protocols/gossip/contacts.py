@@ -28,7 +28,8 @@ from protocols.outbox import Outbox
 from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
 from protocols.wire import Signed
 
-ACQUAINTANCES_AT_ONCE = 8
+AT_ONCE = 8
+"""The most contacts, and the most acquaintances, that one attempt to join tries."""
 
 _record_decoder = msgspec.msgpack.Decoder(MemberRecord)
 
@@ -68,6 +69,7 @@ class Contacts:
         self._doors: dict[bytes, str] = {}
         self._unmet_until = NEVER
         """When the members from before the restart are forgotten, unless they are heard of."""
+        self._tried = 0
         self.wanted = False
         self.due = NEVER
         """When the next attempt to join is due."""
@@ -185,18 +187,22 @@ class Contacts:
             self._wait_ns = self._parameters.join_retry_ns
             self.due = now + self._wait_ns
 
-    def attempt(self, now: Instant) -> list[bytes]:
+    def attempt(self, now: Instant, met: Container[bytes] = ()) -> list[bytes]:
         """Return the peers to try if an attempt to join is due, and double the back-off.
 
-        They are all contacts, and a random sample of the acquaintances.
+        They are the next contacts in turn, and a random sample of the acquaintances, apart from
+        those that this peer has `met` already.
         """
         if now < self.due:
             return []
         self.due = now + self._wait_ns
         self._wait_ns = min(self._wait_ns * 2, self._parameters.join_retry_limit_ns)
-        others = [peer for peer in self.acquaintances if peer not in self.given]
-        some = self._rng.sample(others, min(ACQUAINTANCES_AT_ONCE, len(others)))
-        return [*self.given, *some]
+        given = [peer for peer in self.given if peer not in met]
+        first = self._tried % len(given) if len(given) > AT_ONCE else 0
+        self._tried += AT_ONCE
+        others = [peer for peer in self.acquaintances if peer not in self.given and peer not in met]
+        some = self._rng.sample(others, min(AT_ONCE, len(others)))
+        return [*(given[first:] + given[:first])[:AT_ONCE], *some]
 
     def check(self) -> None:
         """Assert that the contacts and the stored records are bounded."""

@@ -25,6 +25,7 @@ import random
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.members import Roster
 from protocols.gossip.messages import MemberVersion, News
 from protocols.gossip.parameters import BATCH_BYTES_LIMIT, RUMOURS_LIMIT, GossipParameters
@@ -64,11 +65,13 @@ class Dissemination:
         rng: random.Random,
         outbox: Outbox,
         roster: Roster,
+        health: LocalHealth,
     ) -> None:
         self._parameters = parameters
         self._rng = rng
         self._outbox = outbox
         self._roster = roster
+        self._health = health
         self._rings = roster.rings
         self._rumours: dict[Key, Rumour] = {}
         self._accusations: dict[bytes, list[Key]] = {}
@@ -123,9 +126,9 @@ class Dissemination:
             most_sent = max(self._rumours.values(), key=lambda r: (r.sent, -r.order))
             del self._rumours[most_sent.key]
         self._rumours[rumour.key] = rumour
-        parameters = self._parameters
-        is_flooded = self._rings.forwards
-        pause_ns = parameters.flood_interval_ns if is_flooded else parameters.eager_interval_ns
+        pause_ns = self._parameters.eager_interval_ns
+        if self._rings.forwards:
+            pause_ns = self._health.scale(self._parameters.flood_interval_ns)
         self.due = min(self.due, max(now, self._last_at + pause_ns))
 
     def flush(self, now: Instant) -> None:

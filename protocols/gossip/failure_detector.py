@@ -38,6 +38,7 @@ from dataclasses import dataclass, field
 
 from protocols.gossip.dissemination import Dissemination
 from protocols.gossip.events import AnsweredIndirectly
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.members import Member, Roster, Suspicion
 from protocols.gossip.messages import Accusation, Ack, Nack, Ping, PingRequest
 from protocols.gossip.parameters import INDIRECT_PROBES_LIMIT, GossipParameters
@@ -53,27 +54,6 @@ PATIENCE = 3, 2
 """A non-observer watches 3/2 times as long as an observer, so that observers accuse first."""
 REMINDER_PINGS = 4
 """A watch sends a suspect its accusation again once in this many pings."""
-
-
-class LocalHealth:
-    """Lifeguard's local health multiplier: how much this peer doubts its own timeouts (IV-A).
-
-    The score ranges from 0 (healthy) to `limit`, and timeouts are multiplied by score + 1.
-    """
-
-    def __init__(self, limit: int, enabled: bool) -> None:
-        self._limit = limit
-        self._enabled = enabled
-        self.score = 0
-
-    def apply(self, change: int) -> None:
-        """Add `change` to the score, keeping it between 0 and the limit. Higher is less healthy."""
-        if self._enabled:
-            self.score = min(self._limit, max(0, self.score + change))
-
-    def scale(self, duration_ns: int) -> int:
-        """Return a timeout or an interval multiplied by score + 1."""
-        return duration_ns * (self.score + 1)
 
 
 class Pinger:
@@ -512,6 +492,7 @@ class FailureDetector:
         roster: Roster,
         rumours: Dissemination,
         pinger: Pinger,
+        health: LocalHealth,
         outbox: Outbox,
         heard_at: Mapping[bytes, Instant],
     ) -> None:
@@ -522,7 +503,7 @@ class FailureDetector:
         self._roster = roster
         self._rumours = rumours
         self._pinger = pinger
-        self.health = LocalHealth(parameters.local_health_limit, parameters.local_health)
+        self.health = health
         self._prober = Prober(parameters, rng, self.health, pinger, roster, outbox)
         self._watches = Watches(parameters, self.health, pinger, roster)
         self._heard_at = NEVER

@@ -14,7 +14,7 @@ Invariants:
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from protocols.gossip.failure_detector import LocalHealth
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.members import Roster
 from protocols.gossip.messages import AskRecords, MemberVersion
 from protocols.gossip.parameters import MEMBERS_LIMIT, GossipParameters

@@ -38,7 +38,7 @@ Invariants:
 """
 
 import random
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -68,6 +68,7 @@ from protocols.gossip.events import CredentialOffered
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.fetching import Fetches
 from protocols.gossip.listings import Listings
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.members import (
     ALIVE,
     DEAD,
@@ -142,16 +143,17 @@ class Gossip:
         self._contacts = Contacts(parameters, rng, outbox)
         self._roster = roster = Roster(self._me, parameters, self._contacts, outbox, trust)
         self.overlay: Overlay = roster.rings
-        self._rumours = Dissemination(parameters, rng, outbox, roster)
+        health = LocalHealth(parameters.local_health_limit, parameters.local_health)
+        self._rumours = Dissemination(parameters, rng, outbox, roster, health)
         self._pinger = Pinger(rng, outbox, self._view)
         self._wall_offset_ms = 0
         """How far this peer's wall clock is ahead of its monotonic clock."""
         self._detector = FailureDetector(
-            keyring, parameters, rng, roster, self._rumours, self._pinger, outbox,
+            keyring, parameters, rng, roster, self._rumours, self._pinger, health, outbox,
             {} if heard_at is None else heard_at,
         )  # fmt: skip
-        self._fetches = Fetches(parameters, self._detector.health, roster, outbox)
-        self._own = OwnRecord(keyring, credential, boot, parameters, self._detector.health, outbox)
+        self._fetches = Fetches(parameters, health, roster, outbox)
+        self._own = OwnRecord(keyring, credential, boot, parameters, health, outbox)
         self._statements = Statements(
             keyring, roster, self._own, self._contacts, self._detector, self._rumours, outbox
         )
@@ -193,6 +195,11 @@ class Gossip:
         member = self._roster.members.get(peer)
         return member.record if member is not None else None
 
+    @property
+    def signed_record(self) -> Signed | None:
+        """This peer's newest record as it has signed it, or None before its first `Advertise`."""
+        return self._own.envelope
+
     def relays_of(self, peer: bytes) -> tuple[bytes, ...]:
         """Return the relays that a peer's record names. It has some if it is outbound-only."""
         record = self.record_of(peer)
@@ -209,6 +216,12 @@ class Gossip:
     def has_dealings(self, peer: bytes, now: Instant) -> bool:
         """Return whether a member is a neighbour, or has recently sent this peer anything."""
         return self._detector.has_dealings(peer, now)
+
+    @property
+    def patience_ns(self) -> int:
+        """How much longer to wait before a silence may open links, since this peer seems slow."""
+        is_sparse = self._roster.rings.is_sparse
+        return self.local_health * self._parameters.probe_interval_ns if is_sparse else 0
 
     def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
         """Return the members through which this peer may try to reach a silent one."""
@@ -320,7 +333,11 @@ class Gossip:
                 self._contacts.begin(at)
                 self._drains.report()
                 self._report_first_join()
-                self._attempt_to_join(at)
+                for each in command.met:
+                    author = each.envelope.author
+                    self._take_record(author, author, each.message, each.envelope, at)
+                    self._rumours.drop_member(author)
+                self._attempt_to_join(at, {each.envelope.author for each in command.met})
             case Advertise():
                 if self._own.advertise(command):
                     self._attempt_to_join(at)
@@ -362,10 +379,10 @@ class Gossip:
             given = tuple(peer for peer in known.given if peer not in drained)
             self._outbox.emit(JoinBegun(given, tuple(known.acquaintances), tuple(known.stopped)))
 
-    def _attempt_to_join(self, at: Instant) -> None:
+    def _attempt_to_join(self, at: Instant, met: Container[bytes] = ()) -> None:
         if self._own.record is None:
             return  # A join waits for the first `Advertise`.
-        for peer in self._contacts.attempt(at):
+        for peer in self._contacts.attempt(at, met):
             self._anti_entropy.introduce(peer)
 
     def _leave(self, for_good: bool, at: Instant) -> None:
@@ -664,7 +681,7 @@ class Gossip:
                 if link is not None:
                     self._outbox.send(link, envelope)
         if self._roster.rings.has_changed:
-            self._roster.plan_report(at)
+            self._roster.plan_report(at, self._detector.health)
         if is_wake_up and self._roster.report_due <= at:
             self._roster.report_neighbours(at)
         if not self._roster.is_alone:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from protocols.gossip.contacts import Contacts
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.messages import MemberRecord
 from protocols.gossip.parameters import (
     DISTANCE_LIMIT_NS,
@@ -577,11 +578,11 @@ class Roster:
             self._alive = None
             self._observers.clear()
 
-    def plan_report(self, now: Instant) -> None:
+    def plan_report(self, now: Instant, health: LocalHealth) -> None:
         """Schedule `report_neighbours`, so that one report covers a whole frame of records."""
         self.rings.has_changed = False
         pause_ns = self._parameters.neighbours_interval_ns if self.rings.is_sparse else 0
-        self.report_due = max(now, self._reported_at + pause_ns)
+        self.report_due = max(now, self._reported_at + health.scale(pause_ns))
 
     def report_neighbours(self, now: Instant) -> None:
         """Emit `NeighboursChanged` if the neighbours differ from those last reported."""

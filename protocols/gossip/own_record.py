@@ -10,9 +10,9 @@ import msgspec
 from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.gossip.commands import Advertise
-from protocols.gossip.failure_detector import LocalHealth
 from protocols.gossip.held_keys import HeldKeys
 from protocols.gossip.listings import digest_of, excess_of, fits_record, listing_decoder
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.messages import MemberRecord
 from protocols.gossip.parameters import INCARNATION_LIMIT, GossipParameters
 from protocols.gossip.records import IncarnationsReserved

@@ -3,7 +3,7 @@ import pytest
 from protocols.effects import Effect, Send
 from protocols.gossip.commands import LinkLost
 from protocols.gossip.events import AnsweredIndirectly
-from protocols.gossip.failure_detector import LocalHealth
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.members import observers_of
 from protocols.gossip.messages import Ack, Digest, MemberVersion, Nack, Ping, PingRequest
 from protocols.gossip.parameters import GossipParameters
