@@ -12,6 +12,7 @@ class Everybody:
     """The `Overlay` of a machine that runs without gossip: each of its members is a neighbour."""
 
     forwards = is_sparse = False
+    patience_ns = 0
     stranger = None
 
     def __init__(self, members: Collection[bytes]) -> None:
@@ -36,6 +37,13 @@ class Overlay(Protocol):
         """Whether the mesh forwards, or will once this newcomer has learned the mesh's version."""
 
     @property
+    def patience_ns(self) -> int:
+        """How much longer this peer waits before a silence may open links or cause repetitions.
+
+        It is 0 unless the mesh is sparse and this peer seems slow, and at most eight seconds.
+        """
+
+    @property
     def stranger(self) -> bytes | None:
         """A random live member, drawn anew about once a minute, or None if all are neighbours.
 
@@ -53,15 +61,5 @@ class Overlay(Protocol):
         """
 
 
-class _NoForwarding:
-    forwards = is_sparse = False
-    stranger = None
-
-    def neighbours(self) -> tuple[bytes, ...]:
-        return ()
-
-    branches = neighbours
-
-
-NO_FORWARDING: Overlay = _NoForwarding()
+NO_FORWARDING: Overlay = Everybody(())
 """For a machine that runs without gossip, and sends everything to the members directly."""

@@ -50,6 +50,7 @@ from mesh.core.records import StepRecord, decode_records, encode_entries
 from mesh.core.relay import Path, Relay
 from mesh.core.relay_messages import KINDS as RELAY_KINDS
 from mesh.core.relay_messages import Relayed
+from mesh.core.repeats import REPEATED, Repeats
 from mesh.core.replica_rights import RESTRICTED_KINDS, EarlyMessages, needs_right
 from mesh.core.routing import (
     AUCTION,
@@ -202,6 +203,7 @@ class PeerCore:
         self._backups, self._cut_barrier = machines.backups, CutBarrier()
         self._early = EarlyMessages()
         self._gate = Gate()
+        self._repeats = Repeats(self.gossip.overlay)
         self._deadlines = Deadlines(self._machines)
         self._queue: deque[tuple[str, bool, Any]] = deque()
         self._announced = Announce("", "")
@@ -646,7 +648,10 @@ class PeerCore:
                 if effect.to == self.peer:
                     message = effect.message
                     self._queue.append((MACHINE_OF[type(message)], True, message))
-                elif type(effect.message) in WITH_INPUT and self._is_withheld(effect):
+                elif (type(effect.message) in WITH_INPUT and self._is_withheld(effect)) or (
+                    type(effect.message) in REPEATED
+                    and self._repeats.is_too_soon(effect, self._now.monotonic_ns)
+                ):
                     continue
                 elif effect.ahead:
                     self._gate.add_ahead(name, effect)

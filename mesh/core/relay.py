@@ -21,7 +21,7 @@ relays, rests while nothing is sent, and then ends.
 A searching peer probes the link and three other members after 250 ms, and again at intervals that
 grow by half. In a large mesh those are neighbours of the member (`Gossip.go_betweens`). A link that
 was dialled only for a search starts no search itself, or one slow peer would set off all others. A
-peer that seems slow itself first gives the link up to eight seconds more (`Gossip.patience_ns`).
+peer that seems slow itself first gives the link up to eight seconds more (`Overlay.patience_ns`).
 The peer takes a relay after 500 ms without a direct answer. It then probes both paths every second,
 tries other members after 1.5 s of silence, and gives up after 4 s. Each of the two peers chooses
 its own detour, and logs changes as `core.detour-changed`.
@@ -91,6 +91,8 @@ OVERDUE_NS = PROBE_NS + 2 * TICK_NS
 """Other relays are tried when the one in use has not answered for this long, plus a round trip."""
 GIVE_UP_NS = 4 * SECOND_NS
 """A detour ends when no relay has answered for this long, plus a round trip."""
+OVERLOADED_SEARCH_NS = 60 * SECOND_NS
+"""An overloaded peer of a large mesh begins at most one detour in this time."""
 CANDIDATES = 3
 """Members that are tried as relays at a time."""
 TICKET_NS = 10 * SECOND_NS
@@ -218,6 +220,7 @@ class Relay:
         self.linked: dict[bytes, None] = {}
         self.outbound_only: dict[bytes, Instant] = {}
         self._dial_at: Instant = 0
+        self._search_at: Instant = 0
         self.paths: dict[bytes, Path] = {}
         self.due: Instant = NEVER
         self.is_active = False
@@ -233,7 +236,11 @@ class Relay:
         """Test the direct link to a member. `candidate` seems to reach it, if it is given."""
         if peer in self._detours or not self._gossip.is_alive(peer) or self._standing(peer):
             return
-        search_at = now + self._gossip.patience_ns
+        if self._gossip.is_overloaded(now):
+            if now < self._search_at:
+                return
+            self._search_at = now + OVERLOADED_SEARCH_NS
+        search_at = now + self._gossip.overlay.patience_ns
         self._detours[peer] = Detour(candidate, now, search_at, search_at)
         self._send(peer, encode(PathProbe(self._stamp(now))))
         self._tick_soon(now)
@@ -383,7 +390,7 @@ class Relay:
         relays = [first] if self._may_relay(first) else []
         if detour.needs_relay(now) and now > detour.begun_at:
             unfit = {peer, *relays, *filter(self.relay_for, self._detours), *self.outbound_only}
-            near = self._gossip.go_betweens(peer, now)
+            near = self._gossip.go_betweens(peer)
             fit = [p for p in near if p not in unfit and self._may_relay(p)]
             others = [p for p in standing if p not in relays] if standing else fit
             relays += self._rng.sample(others, min(CANDIDATES - len(relays), len(others)))

@@ -125,7 +125,7 @@ class TwoWayLinks:
     def doubt(self, peer: bytes, now: Instant, wait_ns: int = SILENCE_NS) -> None:
         """Ask a member for a link, unless it is heard from soon."""
         if peer not in self._open and (peer in self.silent or len(self.silent) < MEMBERS_LIMIT):
-            due = now + wait_ns + self._gossip.patience_ns
+            due = now + wait_ns + self._gossip.overlay.patience_ns
             self._plan(self.silent.setdefault(peer, _Retry()), due)
 
     def link_opened(self, peer: bytes, now: Instant) -> None:

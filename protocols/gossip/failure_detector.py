@@ -10,7 +10,7 @@ the expiry of the suspicion timer is enough (SWIM section 4.2).
 
 A failure is detected in these steps:
 
-1. Probe. Every second, a peer pings the next neighbour of a shuffled list. After half a second
+1. Probe. Every second or two, a peer pings the next neighbour of a shuffled list. After 500 ms
    without an ack, it asks three helpers to try. If only they succeed, it looks for a relay. An
    outbound-only peer and its relays probe each other only after some seconds of silence, and nobody
    else probes it while one of them is alive.
@@ -192,7 +192,8 @@ class Prober:
         if self._probe is not None:
             failed = self._probe.target
             self._score_failed_probe(self._probe)
-        self._next_at = now + self._health.scale(self._parameters.probe_interval_ns)
+        interval_ns = self._parameters.probe_period_ns(self._roster.population())
+        self._next_at = now + self._health.scale(interval_ns)
         self._probe = None
         target = self._next_target(now)
         if target is not None:
@@ -257,28 +258,21 @@ class Prober:
         probe.helpers = self.ask_helpers(probe.target, probe.nonce, now)
         return probe.target
 
-    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
-        """Return the members through which this peer may try to reach a silent one.
-
-        In a large mesh these are the target's neighbours, which have links to it already. A peer
-        that has been late itself takes only those that are its own neighbours too, so that an
-        overload opens no links.
-        """
-        rings = self._roster.rings
-        if not rings.is_sparse:
-            return self._roster.alive()
-        around = tuple(peer for peer in rings.around(target) if peer != self._roster.me)
-        if self.late_at is None or now - self.late_at > self._parameters.cut_off_after_ns:
-            return around
-        return tuple(peer for peer in around if peer in rings.neighbours())
+    def is_overloaded(self, now: Instant) -> bool:
+        """Return whether the mesh is sparse, and this peer has recently woken late."""
+        is_recent = self.late_at is not None and now - self.late_at < self._parameters.overload_ns
+        return is_recent and self._roster.rings.is_sparse
 
     def ask_helpers(self, target: bytes, nonce: int, now: Instant) -> tuple[bytes, ...]:
         """Ask a few helpers to ping `target`, and return them.
 
         The target's observers are preferred, because their accusations count towards its death.
+        An overloaded peer asks only its own neighbours, so that it opens no links.
         """
         wanted = self._parameters.indirect_probes
-        able = [peer for peer in self.go_betweens(target, now) if self._can_help(peer, target)]
+        able = [peer for peer in self._roster.go_betweens(target) if self._can_help(peer, target)]
+        if self.is_overloaded(now):
+            able = [peer for peer in able if peer in self._roster.rings.neighbours()]
         pool: list[bytes] = []
         if self._parameters.observers_rule:
             pool = [peer for peer in self._roster.observers(target) if peer in able]
@@ -507,6 +501,8 @@ class FailureDetector:
         self._prober = Prober(parameters, rng, self.health, pinger, roster, outbox)
         self._watches = Watches(parameters, self.health, pinger, roster)
         self._heard_at = NEVER
+        self._missed_at: Instant = 0
+        """When a probe last timed out."""
 
     # Time
 
@@ -533,8 +529,13 @@ class FailureDetector:
         self._watches.begin_anew(now)
 
     def hears_nobody(self, now: Instant) -> bool:
-        """Return whether no peer at all has been heard for several probe intervals."""
-        return now - self._heard_at > self._parameters.cut_off_after_ns
+        """Return whether no peer at all has been heard for several probe intervals.
+
+        Slow peers of a large mesh probe so rarely that a silence counts only if a ping was missed.
+        """
+        if now - self._heard_at <= self._parameters.cut_off_after_ns:
+            return False
+        return self._missed_at > self._heard_at or not self._roster.rings.patience_ns
 
     def heard(self, now: Instant) -> None:
         """Note that a message has arrived, and restart failure detection after a long silence.
@@ -564,8 +565,10 @@ class FailureDetector:
     def wake(self, now: Instant) -> bool:
         """Advance probes, watches and suspicion timers. Return True if a probe interval began."""
         silent = self._prober.timed_out(now)
-        if silent is not None and self._is_observer_of(silent):
-            self._watches.begin(silent, now)
+        if silent is not None:
+            self._missed_at = now
+            if self._is_observer_of(silent):
+                self._watches.begin(silent, now)
         self._prober.send_nacks(now)
         if self._watches.tick(now):
             for peer in self._watches.peers():
@@ -616,9 +619,9 @@ class FailureDetector:
             peer in self._frames_at and now - self._frames_at[peer] < self._parameters.dealings_ns
         )
 
-    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
-        """Return the members through which this peer may try to reach a silent one."""
-        return self._prober.go_betweens(target, now)
+    def is_overloaded(self, now: Instant) -> bool:
+        """Return whether the mesh is sparse, and this peer has recently woken late."""
+        return self._prober.is_overloaded(now)
 
     def watch(self, peer: bytes, now: Instant) -> None:
         """Start pinging a member rapidly on others' word, if this peer has dealings with it."""

@@ -141,9 +141,9 @@ class Gossip:
         self._parameters = parameters
         self._outbox = outbox = Outbox()
         self._contacts = Contacts(parameters, rng, outbox)
-        self._roster = roster = Roster(self._me, parameters, self._contacts, outbox, trust)
-        self.overlay: Overlay = roster.rings
         health = LocalHealth(parameters.local_health_limit, parameters.local_health)
+        self._roster = roster = Roster(self._me, parameters, self._contacts, outbox, trust, health)
+        self.overlay: Overlay = roster.rings
         self._rumours = Dissemination(parameters, rng, outbox, roster, health)
         self._pinger = Pinger(rng, outbox, self._view)
         self._wall_offset_ms = 0
@@ -217,15 +217,13 @@ class Gossip:
         """Return whether a member is a neighbour, or has recently sent this peer anything."""
         return self._detector.has_dealings(peer, now)
 
-    @property
-    def patience_ns(self) -> int:
-        """How much longer to wait before a silence may open links, since this peer seems slow."""
-        is_sparse = self._roster.rings.is_sparse
-        return self.local_health * self._parameters.probe_interval_ns if is_sparse else 0
+    def is_overloaded(self, now: Instant) -> bool:
+        """Return whether the mesh is sparse, and this peer has recently woken late."""
+        return self._detector.is_overloaded(now)
 
-    def go_betweens(self, target: bytes, now: Instant) -> tuple[bytes, ...]:
+    def go_betweens(self, target: bytes) -> tuple[bytes, ...]:
         """Return the members through which this peer may try to reach a silent one."""
-        return self._detector.go_betweens(target, now)
+        return self._roster.go_betweens(target)
 
     def may_hold_replicas(self, peer: bytes) -> bool | None:
         """Return whether a peer's newest credential lets it hold replicas, or None if unknown."""
@@ -681,7 +679,7 @@ class Gossip:
                 if link is not None:
                     self._outbox.send(link, envelope)
         if self._roster.rings.has_changed:
-            self._roster.plan_report(at, self._detector.health)
+            self._roster.plan_report(at)
         if is_wake_up and self._roster.report_due <= at:
             self._roster.report_neighbours(at)
         if not self._roster.is_alone:

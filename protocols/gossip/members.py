@@ -285,6 +285,7 @@ class Roster:
         contacts: Contacts,
         outbox: Outbox,
         trust: Trust,
+        health: LocalHealth,
     ) -> None:
         self.me = me
         self.members: dict[bytes, Member] = {}
@@ -298,7 +299,8 @@ class Roster:
         """The live members."""
         self._alive: tuple[bytes, ...] | None = ()
         self._lost: dict[bytes, Member] = {}
-        self.rings = Rings(me, parameters.rings, self.alive)
+        self.rings = Rings(me, parameters.rings, self.alive, health)
+        self._health = health
         self._reported: dict[bytes, bool] = {}
         """The neighbours as last reported, each with whether it has had a `MemberUp` since."""
         self._reported_at: Instant = -parameters.neighbours_interval_ns
@@ -375,6 +377,15 @@ class Roster:
             known = observers_of(suspect, everyone, self._parameters.observers)
             self._observers[suspect] = known
         return known
+
+    def go_betweens(self, target: bytes) -> tuple[bytes, ...]:
+        """Return the members through which this peer may try to reach a silent one.
+
+        In a large mesh these are the target's neighbours, which have links to it already.
+        """
+        if not self.rings.is_sparse:
+            return self.alive()
+        return tuple(peer for peer in self.rings.around(target) if peer != self.me)
 
     def suspects(self) -> tuple[Member, ...]:
         """Return the members that are under suspicion."""
@@ -578,11 +589,11 @@ class Roster:
             self._alive = None
             self._observers.clear()
 
-    def plan_report(self, now: Instant, health: LocalHealth) -> None:
+    def plan_report(self, now: Instant) -> None:
         """Schedule `report_neighbours`, so that one report covers a whole frame of records."""
         self.rings.has_changed = False
         pause_ns = self._parameters.neighbours_interval_ns if self.rings.is_sparse else 0
-        self.report_due = max(now, self._reported_at + health.scale(pause_ns))
+        self.report_due = max(now, self._reported_at + self._health.scale(pause_ns))
 
     def report_neighbours(self, now: Instant) -> None:
         """Emit `NeighboursChanged` if the neighbours differ from those last reported."""

@@ -93,6 +93,8 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
     own_pings: int = 4
     """The unanswered pings of its own that this peer needs before it declares a member dead."""
     late_after_ns: int = 250 * MILLISECOND_NS
+    overload_ns: int = 30 * SECOND_NS
+    """A peer that has woken late counts as overloaded for this long."""
     paused_after_ns: int = 2 * SECOND_NS
     """A peer that is this late, or whose wall clock jumps this far ahead, was paused."""
     cut_off_after_ns: int = 5 * SECOND_NS
@@ -147,6 +149,10 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
             lateness_rule=False,
             suspicion_multiplier=suspicion_multiplier,
         )
+
+    def probe_period_ns(self, population: int) -> int:
+        """Return the time between a peer's probes. It doubles at 33 members, to spare idle ones."""
+        return self.probe_interval_ns * (1 if population <= 32 else 2)
 
     def retransmissions(self, population: int) -> int:
         """Return how many times a peer sends each rumour in a mesh of `population` members.

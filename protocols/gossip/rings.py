@@ -24,8 +24,10 @@ from functools import lru_cache
 
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.messages import NEWS, MemberRecord
 from protocols.gossip.parameters import MEMBERS_LIMIT
+from protocols.machine import SECOND_NS
 from protocols.versions import JOINING, ActiveVersion
 
 PLACE_BYTES = 8
@@ -50,8 +52,11 @@ class Rings:
         has_changed: Whether the neighbours may differ from those that were last reported.
     """
 
-    def __init__(self, me: bytes, count: int, alive: Callable[[], tuple[bytes, ...]]) -> None:
+    def __init__(
+        self, me: bytes, count: int, alive: Callable[[], tuple[bytes, ...]], health: LocalHealth
+    ) -> None:
         """Take this peer's id, the number of rings, and the query for the other live members."""
+        self._health = health
         self._me = me
         self._alive = alive
         self._rings: list[list[bytes]] = [[] for _ in range(count)]
@@ -82,6 +87,12 @@ class Rings:
     def forwards(self) -> bool:
         """See `Overlay`."""
         return self._may_forward and self.is_sparse
+
+    @property
+    def patience_ns(self) -> int:
+        """See `Overlay`."""
+        score = self._health.score
+        return score * SECOND_NS if score and self.is_sparse else 0
 
     def neighbours(self) -> tuple[bytes, ...]:
         """See `Overlay`."""

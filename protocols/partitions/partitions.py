@@ -278,7 +278,8 @@ class Partitions:
         if not routes or not self._overlay.forwards:
             return next(iter(routes.values()), None)
         own = int.from_bytes(self._me) % self.count
-        if own in routes or self._announcements <= PATIENT_ANNOUNCEMENTS:
+        is_patient = self._announcements <= PATIENT_ANNOUNCEMENTS or self._overlay.patience_ns
+        if own in routes or is_patient:
             return routes.get(own)
         return routes[sorted(routes)[own % len(routes)]]
 

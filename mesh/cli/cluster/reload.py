@@ -116,7 +116,7 @@ def reload(
 
 def _warn_of_changes(entries: list["PeerEntry"], everywhere: bool) -> None:
     """Name the changes to the configuration that the reload has not applied."""
-    from mesh.cli.doctor.merging import merged
+    from mesh.local.notices.merging import merged
     from mesh.runtime.process.settings import pending
 
     peers = [peer for entry in entries for peer in ask_settings(entry, everywhere)[0]]

@@ -80,7 +80,7 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
     """
     import msgspec
 
-    from mesh.cli.doctor.merging import merged
+    from mesh.local.notices.merging import merged
 
     counts, held = dict.fromkeys(MARKS, 0), []
     try:

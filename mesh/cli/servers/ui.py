@@ -14,13 +14,13 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.doctor.doctor import examine
-from mesh.cli.doctor.merging import merged
 from mesh.cli.observe.metrics import LOOPBACK
 from mesh.cli.servers.listening import announce, leave_signals_to_server, listening, token_in
 from mesh.cli.tasks.why import DECISIONS
 from mesh.cli.terminal.local_peers import open_folder
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import USAGE, fail, say
+from mesh.local.notices.merging import merged
 
 PORT = 7470
 VARIABLE = "MESH_UI_TOKEN"

@@ -218,8 +218,9 @@ class InboundLimits:
             account.pending = taken - account.whole
         pending = [account.pending for account in self._accounts.values()]
         came = sum(self._came.values()) + sum(self._unheard.values()) + max(pending, default=0)
-        are_known = all(account.sender for account in self._accounts.values())
-        self._is_quiet = bool(pending) and are_known and came < QUIET_BYTES
+        unknown = sum(not account.sender for account in self._accounts.values())
+        are_known = unknown < len(pending) and unknown <= SILENT_CONNECTIONS_LIMIT
+        self._is_quiet = are_known and came < QUIET_BYTES
         self._settle()
         self._senders.clear()
         return max(pending, default=0) > self._limit or sum(pending) > UNFINISHED_TOTAL_LIMIT

@@ -12,6 +12,7 @@ not in ZeroMQ's I/O thread, where a slow name server would hold up every link.
 import errno
 import ipaddress
 import socket as os_socket
+from collections.abc import Callable
 
 import msgspec
 import trio
@@ -29,6 +30,10 @@ HANDSHAKE_INTERVAL_MS = 7_000
 CONNECT_TIMEOUT_MS = 2_000
 OUTGOING_HEARTBEAT_MS = 2_000
 OUTGOING_HEARTBEAT_TIMEOUT_MS = 4_000
+SPARSE_SLOWDOWN = 3
+"""A peer of a large mesh multiplies both by this, or they would take a third of its idle time."""
+DATA_PORT_HEARTBEAT_MS = 20_000
+"""These only clear away dead connections, because the dialler watches its link itself."""
 BOUND_HEARTBEAT_MS = 5_000
 BOUND_HEARTBEAT_TIMEOUT_MS = 15_000
 RECEIVE_HIGH_WATER = 0
@@ -147,7 +152,8 @@ async def until_readable(socket: Socket) -> None:
 class Sockets:
     """Creates all ZeroMQ sockets of a peer with its CURVE keys, and closes them at the end."""
 
-    def __init__(self, keys: CurveKeys) -> None:
+    def __init__(self, keys: CurveKeys, is_sparse: Callable[[], bool] = lambda: False) -> None:
+        self._is_sparse = is_sparse
         self.keys = keys
         self._context: zmq.Context[Socket] = zmq.Context()
         self._context.set(zmq.MAX_SOCKETS, MAX_SOCKETS)
@@ -181,7 +187,7 @@ class Sockets:
         socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
         socket.setsockopt(zmq.MAXMSGSIZE, message_limit)
         socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_INTERVAL_MS)
-        socket.setsockopt(zmq.HEARTBEAT_IVL, BOUND_HEARTBEAT_MS)
+        socket.setsockopt(zmq.HEARTBEAT_IVL, DATA_PORT_HEARTBEAT_MS)
         socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, BOUND_HEARTBEAT_TIMEOUT_MS)
         socket.setsockopt(zmq.BACKLOG, BACKLOG)
         socket.setsockopt(zmq.RCVHWM, RECEIVE_HIGH_WATER)
@@ -197,8 +203,9 @@ class Sockets:
         socket.setsockopt(zmq.RECONNECT_IVL, -1)
         socket.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
         socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_INTERVAL_MS)
-        socket.setsockopt(zmq.HEARTBEAT_IVL, OUTGOING_HEARTBEAT_MS)
-        socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, OUTGOING_HEARTBEAT_TIMEOUT_MS)
+        slowdown = SPARSE_SLOWDOWN if kind == zmq.PUSH and self._is_sparse() else 1
+        socket.setsockopt(zmq.HEARTBEAT_IVL, OUTGOING_HEARTBEAT_MS * slowdown)
+        socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, OUTGOING_HEARTBEAT_TIMEOUT_MS * slowdown)
         socket.setsockopt(zmq.MAXMSGSIZE, message_limit)
         socket.setsockopt(zmq.RCVHWM, RECEIVE_HIGH_WATER)
         socket.setsockopt(zmq.SNDHWM, high_water)

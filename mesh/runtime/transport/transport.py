@@ -74,6 +74,7 @@ class Transport:
         introduced: Introduced = lambda curve: b"",
         active_version: Callable[[], int] = lambda: OLDEST_VERSION,
         waited: Callable[[float], None] = lambda seconds: None,
+        is_sparse: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create the parts of the transport, without listening yet.
 
@@ -92,8 +93,9 @@ class Transport:
             introduced: Returns gossip's credential for a CURVE key (`MemberKeys.credential`).
             active_version: Returns the mesh version.
             waited: Is called with the seconds for which received frames have waited.
+            is_sparse: Returns whether only some members are this peer's neighbours.
         """
-        self._sockets = Sockets(keys)
+        self._sockets = Sockets(keys, is_sparse)
         self._admitted = AdmittedPeers(now)
         self._zap = ZapHandler(
             self._sockets, self._admitted, lambda key: self._handshakes.knows(key)

@@ -390,7 +390,8 @@ class Freshness:
         if round_.target is not None or round_.witnesses or self._asks_all(round_):
             return False
         is_answered = 2 * sum(peer in round_.answers for peer in round_.panel) > len(round_.panel)
-        return is_answered and at - round_.began >= GRACE_NS + SURVEY_NS * self._rank**2
+        turn_ns = SURVEY_NS + 2 * self._overlay.patience_ns
+        return is_answered and at - round_.began >= GRACE_NS + turn_ns * self._rank**2
 
     def _repeat(self, round_: _Round, now: Now) -> None:
         """Ask for the answers or the ops that a round lacks, and double the pause."""

@@ -7,6 +7,7 @@ class Line:
     """The tree is a line through the peers, and those two places apart are neighbours too."""
 
     forwards = is_sparse = True
+    patience_ns = 0
 
     def __init__(self, peers, at):
         self._near = {distance: [] for distance in range(len(peers) + 2)}

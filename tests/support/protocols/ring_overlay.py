@@ -5,6 +5,7 @@ class RingOverlay:
     """The peers that `members` returns stand on one ring. The tree is that ring, cut open."""
 
     forwards = is_sparse = True
+    patience_ns = 0
 
     def __init__(self, me, members):
         self._me, self._members = me, members

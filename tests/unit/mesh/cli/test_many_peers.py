@@ -4,11 +4,11 @@ import pytest
 
 from mesh.cli.cluster import up_and_down
 from mesh.cli.doctor.finding import Finding
-from mesh.cli.doctor.merging import merged
 from mesh.cli.observe import top
 from mesh.cli.terminal import local_peers
 from mesh.local.ipc import one_shot_request
 from mesh.local.messages import Welcome
+from mesh.local.notices.merging import merged
 from mesh.local.requests import statuses
 from mesh.runtime.process import launcher
 from mesh.storage.folder import PeerFolder

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
+from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.rings import Rings, places_of
 from protocols.versions import JOINING, NEWEST_VERSION, OLDEST_VERSION, Software
 from tests.support.protocols.gossip_mesh import HashKeyring, peer_id
@@ -13,7 +14,10 @@ from tests.unit.protocols.gossip.one import record
 
 
 def view(me, records):
-    rings = Rings(me, 4, lambda: tuple(sorted(it.peer for it in records if it.peer != me)))
+    def alive():
+        return tuple(sorted(it.peer for it in records if it.peer != me))
+
+    rings = Rings(me, 4, alive, LocalHealth(8, enabled=True))
     for each in random.Random(me).sample(records, len(records)):
         rings.put(each)
     rings.check()

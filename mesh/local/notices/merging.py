@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from mesh.cli.doctor.finding import Finding
+from mesh.local.notices.finding import Finding
 from mesh.local.wording.peer_names import FEW, peer_names
 
 STAND_IN = "PEER"
