@@ -103,7 +103,7 @@ class Fetches:
         return peer != self._roster.me and peer not in self._roster.trust.outcasts
 
     def _timeout_ns(self) -> int:
-        return self._health.scale(self._parameters.probe_timeout_ns)
+        return self._health.scale(self._parameters.fetch_timeout_ns)
 
     def _ask(self, peers: list[bytes], now: Instant) -> None:
         timeout_ns = self._timeout_ns()

@@ -114,6 +114,8 @@ class GossipParameters(msgspec.Struct, frozen=True, kw_only=True):
     """New rumours leave at once, but batches are at least this far apart."""
     flood_interval_ns: int = 100 * MILLISECOND_NS
     """The same in a large mesh, where each batch goes to all neighbours."""
+    fetch_timeout_ns: int = 300 * MILLISECOND_NS
+    """After this long, a record that was announced is asked for again."""
 
     push_pull_interval_ns: int = 15 * SECOND_NS
     """The time between push-pulls in a small mesh. In memberlist it is 30 s."""

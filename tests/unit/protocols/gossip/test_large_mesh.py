@@ -165,7 +165,7 @@ def test_a_record_is_asked_of_one_neighbour_and_then_of_the_next():
     first, second = neighbours(one)[:2]
     assert sent(one.plain(first, news(50)), AskRecords, to=first) == [AskRecords((peer_id(50),))]
     assert sent(one.plain(second, news(50)), AskRecords, to=second) == []
-    assert len(sent(answering(one, 0.6), AskRecords, to=second)) == 1
+    assert len(sent(answering(one, 0.4), AskRecords, to=second)) == 1
     later = answering(one, 30)
     assert [len(sent(later, AskRecords, to=each)) for each in (first, second)] == [1, 1]
 
@@ -184,7 +184,7 @@ def test_a_false_announcement_does_not_keep_the_true_record_from_spreading():
     subject = next(n for n in range(1, 21) if n not in neighbours(one))
     one.plain(liar, news(subject, 1000))
     one.plain(honest, news(subject, 2))
-    assert sent(answering(one, 0.6), AskRecords, to=honest)
+    assert sent(answering(one, 0.4), AskRecords, to=honest)
     effects = [*one.hear(subject, record(subject, 2), link=honest), *one.run(0.2)]
     assert sent(effects, News, to=third) == [news(subject, 2)]
 

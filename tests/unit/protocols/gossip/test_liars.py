@@ -5,6 +5,7 @@ import random
 import pytest
 
 from protocols.gossip.commands import Contact, Join
+from protocols.gossip.contacts import AT_ONCE
 from protocols.gossip.messages import Accusation, Ack, Digest, MemberVersion, Ping, PingRequest
 from protocols.gossip.parameters import (
     CONTACTS_LIMIT,
@@ -101,9 +102,9 @@ def test_links_are_remembered_to_a_bound() -> None:
 def test_contacts_are_kept_to_a_bound() -> None:
     one = One()
     contacts = tuple(Contact(peer_id(n), "tcp://x:1", bytes(32)) for n in range(1, 200))
-    effects = one.submit(Join(contacts))
-    asked = {n for n in range(1, 200) if sent(effects, Digest, to=n)}
-    assert len(asked) == CONTACTS_LIMIT
+    first = one.submit(Join(contacts))
+    for effects, count in ((first, AT_ONCE), ([*first, *one.run(60)], CONTACTS_LIMIT)):
+        assert len({n for n in range(1, 200) if sent(effects, Digest, to=n)}) == count
 
 
 @pytest.mark.slow
