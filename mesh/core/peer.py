@@ -26,6 +26,7 @@ import msgspec
 
 from mesh.core import waiting_skills
 from mesh.core.admission import Admission, Admitted, described
+from mesh.core.bulk.repeats import REPEATED, Repeats
 from mesh.core.bulk.traffic import SESSION_BITS, BulkTraffic
 from mesh.core.commands import (
     Announce,
@@ -50,7 +51,6 @@ from mesh.core.records import StepRecord, decode_records, encode_entries
 from mesh.core.relay import Path, Relay
 from mesh.core.relay_messages import KINDS as RELAY_KINDS
 from mesh.core.relay_messages import Relayed
-from mesh.core.repeats import REPEATED, Repeats
 from mesh.core.replica_rights import RESTRICTED_KINDS, EarlyMessages, needs_right
 from mesh.core.routing import (
     AUCTION,

@@ -13,7 +13,7 @@ def test_a_healthy_peer_is_found_while_many_frozen_ones_are_still_being_asked(
 ):
     timed_out = threading.Event()
 
-    def ask(peer, verb, timeout_s):
+    def ask(peer, timeout_s):
         if peer == "healthy":
             return {"state": "alive"}
         timed_out.wait(PATIENCE_S)
@@ -22,7 +22,7 @@ def test_a_healthy_peer_is_found_while_many_frozen_ones_are_still_being_asked(
 
     peers = [(name, name) for name in ["frozen"] * 40 + ["healthy"]]
     monkeypatch.setattr(health, "member_sockets", lambda folder: peers)
-    monkeypatch.setattr(health, "ask", ask)
+    monkeypatch.setattr(health, "ask_brief_status", ask)
     try:
         assert asyncio.run(health.any_peer_serves(tmp_path))
         assert not timed_out.is_set()

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from mesh.core.bulk.repeats import REMEMBERED_LIMIT, Repeats
 from mesh.core.commands import JoinTogether, LinkUnanswered
 from mesh.core.outward import Accuse
-from mesh.core.repeats import REMEMBERED_LIMIT, Repeats
 from protocols.blackboard.messages import AskDigest
 from protocols.effects import Send
 from protocols.gossip.commands import Join
