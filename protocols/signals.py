@@ -215,6 +215,16 @@ class JoinBegun(msgspec.Struct, frozen=True, tag="gossip.join-begun"):
     stopped: tuple[bytes, ...] = ()
 
 
+class ContactLost(msgspec.Struct, frozen=True, tag="gossip.contact-lost"):
+    """This peer has heard nobody for some seconds, although it pings. `ContactResumed` ends that.
+
+    Attributes:
+        is_lost: False ends it too, because no member is left that could be heard.
+    """
+
+    is_lost: bool = True
+
+
 class ContactResumed(msgspec.Struct, frozen=True, tag="gossip.contact-resumed"):
     """This peer was paused or heard nobody for some seconds, while others counted as members."""
 

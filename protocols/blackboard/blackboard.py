@@ -110,6 +110,7 @@ from protocols.outbox import Outbox
 from protocols.signals import (
     LEFT,
     AwaitVector,
+    ContactLost,
     ContactResumed,
     CredentialRenewed,
     DepartureLearned,
@@ -295,7 +296,10 @@ class Blackboard:
                 self._greet(command.added, now)
             case JoinBegun():
                 self.freshness.start(command, now)
+            case ContactLost():
+                self.freshness.hears_nobody = command.is_lost
             case ContactResumed():
+                self.freshness.hears_nobody = False
                 self.freshness.begin(RESUMED, now)
             case MemberSuspected():
                 self.freshness.member_silent(command.peer)

@@ -537,6 +537,10 @@ class FailureDetector:
             return False
         return self._missed_at > self._heard_at or not self._roster.rings.patience_ns
 
+    def has_lost_contact(self, now: Instant) -> bool:
+        """Return whether this peer hears nobody, although it has probed since it last did."""
+        return self._missed_at > self._heard_at and self.hears_nobody(now)
+
     def heard(self, now: Instant) -> None:
         """Note that a message has arrived, and restart failure detection after a long silence.
 

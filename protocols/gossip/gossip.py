@@ -111,7 +111,7 @@ from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, NEVER, Instant, Now
 from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
-from protocols.signals import ClocksWanted, ContactResumed, JoinBegun, LoadChanged
+from protocols.signals import ClocksWanted, ContactLost, ContactResumed, JoinBegun, LoadChanged
 from protocols.statements import IssuerNamed, Revocation, RootSucceeded, Statement, decode_statement
 from protocols.trust import Trust
 from protocols.wire import Signed, Verified, encode
@@ -163,7 +163,7 @@ class Gossip:
             parameters, rng, roster, self._own, self._detector, self._pinger, self._drains, outbox
         )
         self._gossiped_envelope: Signed | None = None
-        self._late = self._has_joined = False
+        self._late = self._has_joined = self._has_lost_contact = False
         self._due = NEVER
         self._is_deadline_stale = True
         """Whether the cached deadline is outdated, because a step has begun or ended since."""
@@ -406,8 +406,9 @@ class Gossip:
         if link == self._me:
             return self._end(None, at)
         self._pinger.wall_ms = max(0, now.wall_ns // MILLISECOND_NS)
-        if self._detector.hears_nobody(at) and not self._roster.is_alone and not self._own.left:
-            self._outbox.emit(ContactResumed())
+        was_silent = self._detector.hears_nobody(at) and not self._roster.is_alone
+        if (was_silent or self._has_lost_contact) and not self._own.left:
+            self._resume_contact()
         self._detector.heard(at)
         match message:
             case Ping():
@@ -609,6 +610,7 @@ class Gossip:
             self._own.wake(at)
             if self._detector.wake(at):
                 self._each_interval(at)
+            self._review_contact(at)
             if self._listings.due <= at:
                 self._listings.ask(at)
             if self._fetches.due <= at:
@@ -655,7 +657,7 @@ class Gossip:
         """Start a step: detect whether this peer was paused or woke late, and return the time."""
         at = now.monotonic_ns
         if self._was_paused(now):
-            self._outbox.emit(ContactResumed())
+            self._resume_contact()
         self._wall_offset_ms = (now.wall_ns - at) // MILLISECOND_NS
         # Check for lateness only once for all the messages of a frame.
         is_first, self._begun_at = at != self._begun_at, at
@@ -667,6 +669,20 @@ class Gossip:
                 self._detector.came_late(at)
         self._is_deadline_stale = True
         return at
+
+    def _resume_contact(self) -> None:
+        self._has_lost_contact = False
+        self._outbox.emit(ContactResumed())
+
+    def _review_contact(self, at: Instant) -> None:
+        """Report a total silence before most members are suspects. It ends if none is left."""
+        if self._roster.is_alone:
+            if self._has_lost_contact:
+                self._has_lost_contact = False
+                self._outbox.emit(ContactLost(is_lost=False))
+        elif not self._has_lost_contact and self._detector.has_lost_contact(at):
+            self._has_lost_contact = True
+            self._outbox.emit(ContactLost())
 
     def _end(self, link: bytes | None, at: Instant, is_wake_up: bool = False) -> tuple[Effect, ...]:
         """End a step: gossip this peer's record if it changed, send due rumours, return effects."""

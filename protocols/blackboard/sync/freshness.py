@@ -26,9 +26,9 @@ A member is asked at growing intervals until it answers. One that was not curren
 it is. Rounds that follow each other closely, as at an overloaded peer that keeps waking late, begin
 after a growing pause, which is in proportion to the number of members that they ask.
 
-A copy is also stale while half of the members or more are suspected or dead, except at the voter of
-a pair. After a stall, fewer than f + 1 witnesses may all be liars, so a peer that is not new then
-takes what f + 1 members hold.
+A copy is also stale while half of the members or more are suspected or dead, or none is heard,
+except at the voter of a pair. After a stall, fewer than f + 1 witnesses may all be liars, so a peer
+that is not new then takes what f + 1 members hold.
 
 A client's request that has waited for five seconds is answered with `CatchingUp`, and the client
 repeats it. This keeps the clients' timeout for dead peers, and drops deletes that their clients
@@ -129,6 +129,7 @@ class Freshness:
 
     Attributes:
         is_starting: Whether readers have been waiting ever since this peer started.
+        hears_nobody: Whether gossip has lost contact with all members.
     """
 
     def __init__(
@@ -154,7 +155,7 @@ class Freshness:
         self._outbox = outbox
         self._is_unaware = is_unaware
         self._is_sole_voter = is_sole_voter
-        self.is_starting = False
+        self.is_starting = self.hears_nobody = False
         self._round: _Round | None = None
         self._number = self._rounds = 0
         self._began: Instant = 0
@@ -195,7 +196,7 @@ class Freshness:
     @property
     def _stale_reason(self) -> str:
         reason = self._refused.reason or self._gave_up_because
-        return reason or ("" if self._has_majority else CUT_OFF)
+        return reason or ("" if self._has_majority and not self.hears_nobody else CUT_OFF)
 
     @property
     def _has_majority(self) -> bool:

@@ -104,3 +104,17 @@ def test_a_slow_peer_drops_copies_of_a_request_while_its_patience_lasts():
     for number in range(2, REMEMBERED_LIMIT + 2):
         assert not repeats.is_too_soon(Send(b"anna", AskDigest(number)), 13)
     assert not repeats.is_too_soon(ask, 13)
+
+
+def test_a_peer_that_is_cut_off_alone_soon_calls_its_copy_stale(monkeypatch):
+    world = started_together(monkeypatch).world
+    *others, peer = world.peers
+    world.run(5 * SECOND_NS)
+    for other in others:
+        world.network.cut(peer.peer, other.peer)
+        world.network.cut(other.peer, peer.peer)
+    world.run(10 * SECOND_NS)
+    assert [each for each in world.peers if each.core.board.freshness.why_stale] == [peer]
+    world.network.heal()
+    world.run(20 * SECOND_NS)
+    assert not peer.core.board.freshness.why_stale

@@ -48,7 +48,7 @@ def test_a_batch_is_one_record_and_one_event_with_ids_in_order() -> None:
     request = commands.SubmitTasks(7, tuple(spec(value=i) for i in range(3)), is_local=True)
     effects = made["a"].command(request)
     records = [e.record for e in effects if isinstance(e, Persist)]
-    accepted = next(e.event for e in effects if isinstance(e, Emit))
+    _, accepted, *_ = (e.event for e in effects if isinstance(e, Emit))  # After `TasksKept`.
     assert len(records) == 1
     assert isinstance(records[0], TasksRecorded)
     assert isinstance(accepted, events.TasksAccepted)
