@@ -238,9 +238,9 @@ def test_repeated_cancels_that_run_out_of_time_leave_one_wait_behind(mesh, board
 
 
 def test_a_chain_that_was_not_posted_can_be_cancelled_but_not_awaited(mesh, board):
-    board.put("hop/plain", ["put", {"hop/plain2": ["sleep", 10], "add/plain": "log/plain"}])
-    board.put("hop/other", ["sleep", 10])
     with paused(mesh, reaction="add"):
+        board.put("hop/plain", ["put", {"hop/plain2": ["sleep", 10], "add/plain": "log/plain"}])
+        board.put("hop/other", ["sleep", 10])
         mesh.run_until(lambda: began["hop/plain2"])
         versions = mesh.peer("peer-1").core.board.key_versions
         cause = decode_cause(versions.version("hop/plain2", Extent(), 0).cause)
