@@ -2,7 +2,6 @@
 
 import random
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import NamedTuple
 
 from mesh.core.routing import (
@@ -110,8 +109,8 @@ def make_machines(
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
-        partitions.is_leader, partial(_credential_of, gossip), gossip.overlay, version,
-        partial(_is_outbound_only, gossip, keyring.peer),
+        partitions.is_leader, gossip.credential_of, gossip.overlay, version,
+        gossip.is_outbound_only,
     )  # fmt: skip
     clock = MajorityClock(
         keyring.peer, boot, partitions.timekeepers, gossip.is_alive, gossip.overlay
@@ -149,13 +148,3 @@ def make_machines(
         EventSearch(),
         clock,
     )
-
-
-def _is_outbound_only(gossip: Gossip, peer: bytes) -> bool:
-    return bool(gossip.relays_of(peer))
-
-
-def _credential_of(gossip: Gossip, peer: bytes) -> bytes | None:
-    """It is no closure, because the flight recorder pickles the core."""
-    record = gossip.record_of(peer)
-    return None if record is None else record.credential

@@ -200,6 +200,15 @@ class Gossip:
         """This peer's newest record as it has signed it, or None before its first `Advertise`."""
         return self._own.envelope
 
+    def credential_of(self, peer: bytes) -> bytes | None:
+        """Return the credential in a peer's newest record, or None if no record is known."""
+        record = self.record_of(peer)
+        return None if record is None else record.credential
+
+    def is_outbound_only(self) -> bool:
+        """Return whether this peer's own record names relays."""
+        return bool(self.relays_of(self._me))
+
     def relays_of(self, peer: bytes) -> tuple[bytes, ...]:
         """Return the relays that a peer's record names. It has some if it is outbound-only."""
         record = self.record_of(peer)

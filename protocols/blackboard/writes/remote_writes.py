@@ -13,7 +13,7 @@ counted for each writer separately, so that a flood through an honest member doe
 share for the others. A push whose writer is unknown is *parked* until the credential has come.
 """
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
@@ -85,7 +85,7 @@ class RemoteWrites:
         self.news: dict[bytes, list[SegmentPart]] = {}
         self._parked: deque[_Parked] = deque()
         self._parked_bytes = 0
-        self._checks: Counter[tuple[bytes, bytes]] = Counter()
+        self._checks: dict[tuple[bytes, bytes], int] = {}
         """The signature checks in the second `_second`, by link and writer."""
         self._second = 0
 
@@ -137,7 +137,7 @@ class RemoteWrites:
             if not self._within_budget(link, header.writer if is_plain else ANY_WRITER, now):
                 continue
             if not is_signed(self._keyring, header, segment.signed):
-                self._checks[link, ANY_WRITER] += is_plain
+                self._checks[link, ANY_WRITER] = self._checks.get((link, ANY_WRITER), 0) + is_plain
                 self._outbox.blame(link, "a segment with a wrong signature")
                 break
             if self._keep(link, segment, is_reconciled, is_trusted, is_news):
@@ -248,7 +248,7 @@ class RemoteWrites:
     def forget_link(self, link: bytes) -> None:
         """Drop the parked segments and the count of signature checks of a peer that is gone."""
         self._unpark(lambda it: it.link == link)
-        self._checks = Counter({key: n for key, n in self._checks.items() if link not in key})
+        self._checks = {key: n for key, n in self._checks.items() if link not in key}
 
     def _within_budget(self, link: bytes, writer: bytes, now: Instant) -> bool:
         """Count a signature check, unless a link has used up its share for the writer, or for all.
