@@ -22,7 +22,6 @@ from mesh.cli.terminal.output import (
     print_json,
     say,
 )
-from mesh.local.wording.peer_names import FEW, peer_names
 
 if TYPE_CHECKING:
     from mesh.local.ipc.discovery import PeerEntry
@@ -126,6 +125,7 @@ def _warn_of_changes(entries: list["PeerEntry"], everywhere: bool) -> None:
 
 def _roll(entry: "PeerEntry", as_json: bool) -> None:
     """Reload every member through a local peer, which goes first."""
+    from mesh.local.wording.peer_names import peer_names
     from mesh.runtime.upgrades.reloads import RELOAD_S
 
     peers = ask_peer(entry, "upgrade.status", None)["peers"]
@@ -149,6 +149,8 @@ def _roll(entry: "PeerEntry", as_json: bool) -> None:
 
 def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
     """Replaces at one peer after the other; says why it ended early, or ""."""
+    from mesh.local.wording.peer_names import peer_names
+
     for index, entry in enumerate(entries):
         rows = _reload(entry, file)
         for row in rows:
@@ -164,6 +166,8 @@ def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
 
 
 def _count(index: int, peers: int) -> str:
+    from mesh.local.wording.peer_names import FEW
+
     return f" (peer {index + 1} of {peers})" if peers > FEW else ""
 
 

@@ -48,8 +48,6 @@ from mesh.cli.terminal.output import (
     say,
     showing_progress,
 )
-from mesh.local.errors import counted
-from mesh.local.wording.peer_names import FEW, peer_names
 
 PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A peer's name.")]
 CONVERGE_S = 60.0
@@ -156,6 +154,7 @@ def up(
         "electors", "tolerates"}`. The last two are the numbers of electors, and of liars among them
         that votes tolerate.
     """
+    from mesh.local.errors import counted
     from mesh.runtime.process import launcher
     from mesh.runtime.process.development_folder import pending_enlargement
     from mesh.storage.folder import MeshFolder
@@ -213,6 +212,8 @@ def up(
 
 def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
     """What was given changes nothing of peers that run."""
+    from mesh.local.wording.peer_names import peer_names
+
     if not runs or not given:
         return
     are = "is" if len(given) == 1 else "are"
@@ -339,6 +340,8 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
 
 
 def _say_up(summary: dict[str, Any], folder: Any) -> None:
+    from mesh.local.wording.peer_names import FEW
+
     count = len(summary["peers"])
     for peer in summary["peers"] if count <= FEW else ():
         print(f"  {peer['name']:10} {peer['id'][:ID_SHOWN]}  {peer['address']}  pid {peer['pid']}")
@@ -395,6 +398,8 @@ def _stop(folder: Any, names: list[str]) -> list[str]:
 
 
 def _say_killed(names: list[str]) -> None:
+    from mesh.local.wording.peer_names import peer_names
+
     if names:
         say(f"{peer_names(names)} did not stop in time and {'were' if names[1:] else 'was'} killed")
 
@@ -416,6 +421,7 @@ def down(
         --json prints `{"stopped": [names], "killed": [names]}`.
     """
     from mesh.local.ipc.discovery import note_restart
+    from mesh.local.wording.peer_names import peer_names
     from mesh.runtime.process import launcher
 
     folder = open_folder(at)
@@ -598,6 +604,8 @@ def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
 
 
 def _print_peers(rows: list[dict[str, Any]]) -> None:
+    from mesh.local.wording.peer_names import FEW, peer_names
+
     shown = [_for_people(row) | {"code": row["agents_digest"]} for row in rows]
     columns = ["name", "id", "address", "pid", "state", "alive", "leads", "replicas", "lag"]
     print_table(shown, [*columns, "copies", "path", "rtt", "release", "code", "skills"])

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from mesh.cli.terminal.output import FAILED, NO_PEER, fail, say
 from mesh.cli.terminal.target import connect, is_remote
-from mesh.local.wording.peer_names import FEW, peer_names
 
 if TYPE_CHECKING:
     from mesh.local.requests.task_search import TaskPage
@@ -111,6 +110,7 @@ def id_of(
 
     A name that no member has is looked for among the `local` entries of the mesh folder.
     """
+    from mesh.local.wording.peer_names import peer_names
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
 
@@ -266,6 +266,7 @@ def told_everywhere(
 def say_silent(answers: list[Any], so: str) -> None:
     """Names the peers and partitions that did not answer, and what follows."""
     from mesh.local.requests.partition_status import unheard
+    from mesh.local.wording.peer_names import FEW, peer_names
 
     for answer in answers:
         names = unheard(answer) if isinstance(answer, dict) else []
