@@ -179,6 +179,8 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self._host_boots = 1
+        self._checkpointed = 0
+        """The records of its last checkpoint. The next one waits until there are twice as many."""
         self.is_gone = False
         self.links: dict[bytes, FrameWriter] = {}
         self._dialling: dict[bytes, PeerCore] = {}
@@ -494,11 +496,12 @@ class SimulatedPeer:
                 self._world.note(self.name, "disk", RecordsWritten(len(group), newest, size))
             core.recorded(group[-1].number)
             self._settle(core)
-            is_current = self.core is core
-            if is_current and len(self.disk) > CHECKPOINT_RECORDS and not core.has_pending_records:
+            is_long = len(self.disk) > max(CHECKPOINT_RECORDS, 2 * self._checkpointed)
+            if self.core is core and is_long and not core.has_pending_records:
                 self._world.coverage["checkpoint"] += 1
                 snapshot = list(core.snapshot())
                 self._read_back(snapshot)
+                self._checkpointed = len(snapshot)
                 self.disk.checkpoint(snapshot, self._world.now)
 
         # Now and then a disk is slow, and several records wait for one group.
