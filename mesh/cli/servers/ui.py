@@ -20,7 +20,6 @@ from mesh.cli.tasks.why import DECISIONS
 from mesh.cli.terminal.local_peers import open_folder
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import USAGE, fail, say
-from mesh.local.notices.merging import merged
 
 PORT = 7470
 VARIABLE = "MESH_UI_TOKEN"
@@ -86,6 +85,7 @@ def ui(
     if not is_loopback(listener):
         say(f"mesh: {host} is open to other hosts without TLS: the token can be overheard")
 
+    from mesh.local.notices.merging import merged
     from mesh.web.app import application  # slow, so what cannot work is told before
     from mesh.web.callers import Callers
     from mesh.web.guard import Guard
