@@ -9,14 +9,16 @@ import time
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
 from mesh.cli.terminal.output import NO_PEER, fail, line_of, print_json
 from mesh.definitions.quantities import size_text
-from mesh.local.requests.statuses import Statuses
+
+if TYPE_CHECKING:
+    from mesh.local.requests.statuses import Statuses
 
 MEDIAN_OVER_S = 10.0
 ASK_S = 0.5
@@ -115,6 +117,7 @@ class Watch:
         """A row for each peer: those of this folder, then members elsewhere."""
         from mesh.local.ipc.discovery import natural_key, read_mesh
         from mesh.local.requests.partition_status import ask_partitions, share_of
+        from mesh.local.requests.statuses import Statuses
         from mesh.runtime.process_table import processes
 
         self._read()
@@ -151,7 +154,7 @@ class Watch:
                 self.warnings.append(line_of(text))
 
     def _row(
-        self, entry: Any, before: dict[int, Any], elapsed: float, statuses: Statuses
+        self, entry: Any, before: dict[int, Any], elapsed: float, statuses: "Statuses"
     ) -> tuple[dict[str, Any], list[dict[str, Any]]]:
         from mesh.local.ipc.discovery import running_pid
         from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused

@@ -688,8 +688,11 @@ class Catalogue(Part):
     # Fetching specs.
 
     def want(self, digest: bytes, now: int) -> None:
-        """Request a spec, unless it is here or has already been requested."""
-        if digest in self._specs or digest in self._wanted:
+        """Request a spec that is not here. If it has been requested, cut its back-off short."""
+        if digest in self._specs:
+            return
+        if (wanted := self._wanted.get(digest)) is not None:
+            wanted.again_at = min(wanted.again_at, now + self._parameters.describe_again_ns)
             return
         self._wanted[digest] = _Wanted()
         self._ask(digest, now)
