@@ -95,7 +95,7 @@ def _starve(processes: list[psutil.Process]) -> None:
 
 def _all_see_all(folder: Path) -> bool:
     views = [[it["state"] for it in status["members"]] for status in _statuses(folder)]
-    return all(view.count("alive") == len(views) for view in views)
+    return all(view.count("alive") == len(views) - 1 for view in views)
 
 
 def _statuses(folder: Path) -> list[dict]:
