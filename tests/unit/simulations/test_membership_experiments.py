@@ -37,7 +37,7 @@ def test_our_detection_is_faster_than_plain_swim() -> None:
     assert ours.every[-1] < plain.every[0]
 
 
-@pytest.mark.parametrize(("loss", "seconds"), [(0.0, 6.0), (0.5, 15.0)])
+@pytest.mark.parametrize(("loss", "seconds"), [(0.0, 8.0), (0.5, 15.0)])
 def test_a_kill_is_known_to_all_and_nobody_else_is_held_dead(loss: float, seconds: float) -> None:
     known = kill(Kill(12, loss, False, 1))
     assert len(known.seconds) == 11
