@@ -29,6 +29,8 @@ INTRODUCED: dict[str, int] = {
     "partitions.bulletin-list": 15,
     "partitions.absences": 15,
     "tasks.parts-elsewhere": 15,
+    "tasks.subtotals": 15,
+    "protocols.tasks.limits.subtotals.StoredSubtotal": 15,
     "board.absent": 15,
     "board.signed": 15,
     "board.ask-statement": 15,

@@ -149,6 +149,7 @@ class Phases:
         while self.promotion.has_moved:
             self.unloading.leave(frozen)
             self.gate.recheck(moved := self.promotion.moved_here())
+            self.gatekeeper.replicated(moved)
             self.kept_calls.let_out(moved)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)

@@ -54,6 +54,7 @@ from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.limits.shared_budgets import SharedBudgets
 from protocols.tasks.limits.spending_reports import SpendingReports
+from protocols.tasks.limits.subtotals import Subtotals
 from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.local_tasks import LocalTasks
@@ -236,6 +237,7 @@ class TaskLeader:
             context, outcomes, open_steps, self.stopping, withdrawals, local, fork_groups, gate
         )
         self.settlements = UncommittedSettlements(context)
+        subtotals = Subtotals(context)
         registers = Registers(leaders, rng, outbox)
         firing = ScheduleFiring(context, gate, registers, self.submissions, outcomes)
         self.schedules = ScheduleControl(context, gate, firing, self.submissions.checks, outcomes)
@@ -253,15 +255,15 @@ class TaskLeader:
         ledger = Ledger(context, gate, local)
         self.reports = SpendingReports(context, gate, ledger, self.retention)
         self.budgets = Budgets(
-            context, gate, registers, self.settlements, self.attempts, self.submissions,
+            context, gate, registers, self.settlements, subtotals, self.attempts, self.submissions,
             self.actor_calls, local, ledger, SharedBudgets(context, gate, self.retention),
         )  # fmt: skip
         self._extras = ExtraCosts(context, gate, ledger, registers, outcomes)
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
             context, local, pools, gate, outcomes, registers, self.budgets, self._extras,
-            self.settlements, firing, cache, self.versions, self.mailboxes, self.actor_calls,
-            self.deliveries, permits, self.kept_calls,
+            self.settlements, subtotals, firing, cache, self.versions, self.mailboxes,
+            self.actor_calls, self.deliveries, permits, self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, self.retention, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
@@ -366,7 +368,7 @@ class TaskLeader:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, *feeders, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            gate.space, self.pause_replication, self.chain_cancels,
+            gate.space, self.pause_replication, self.chain_cancels, subtotals,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
             self.shared, self.strays, self.reports, self.kept_calls, self.predecessors,

@@ -8,7 +8,9 @@ A receipt is committed together with its swap. A swap that is sent again, to thi
 later one, therefore gets the same answer and changes nothing.
 
 A receipt is kept for at least two minutes. After a longer outage the sender assumes the safer case:
-it may take an amount twice, but never gives one back twice.
+it may take an amount twice, but never gives one back twice. The statements to a budget need no
+receipt (`limits/statements.py`). The last ones are in the row `J/DIGEST`, or for a chain in a row
+that expires as its register does.
 
 *A partition's time* is its leader's date, except that it never goes back. If a leader whose clock
 is ahead takes over, one window of each rate limit is shorter by the difference. The senders' clocks
@@ -30,6 +32,7 @@ from protocols.tasks.limits.balances import Change, applied, balance_in
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.rates import has_passed
 from protocols.tasks.limits.shared_budgets import CHAIN_NS
+from protocols.tasks.limits.statements import Statements, applied_with_statements
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -38,6 +41,7 @@ from protocols.tasks.topics.retention import Retention
 from protocols.wire import encode
 
 CLOCK, RECEIPTS = "clock", "receipts/"
+STATEMENTS = b"J/"
 NAME_BYTES = 1000
 """A longer key does not fit into a row's key, and is shortened with its digest."""
 CHAINS = BUDGETS_PREFIX + CHAIN_ACCOUNTS
@@ -94,7 +98,7 @@ class RegisterRows(TimedPart):
         is_of_chain, time_ms = name.startswith(CHAINS), self._time_ms(partition, rows, now)
         value = self._retention.remembered(partition, name) if is_of_chain else rows.get(name)
         if message.number > receipt.number:
-            receipt, value, is_write = _outcome(message, value, time_ms)
+            receipt, value, is_write = self._outcome(partition, message, value, time_ms, now)
             if is_write:
                 if receipt.is_made and is_of_chain:
                     self._retention.remember(partition, name, value, CHAIN_NS, now)
@@ -111,6 +115,39 @@ class RegisterRows(TimedPart):
             message.writer, message.number, receipt.is_made, value, time_ms, receipt.verdicts
         )
         self._outbox.send_for(partition, link, answer)
+
+    def _outcome(
+        self, partition: int, message: SwapWanted, stored: bytes | None, time_ms: int, now: Now
+    ) -> tuple[_Receipt, bytes | None, bool]:
+        """Return a new swap's receipt, the value after it, and whether these have to be stored."""
+        is_made = stored == message.expected
+        if not (message.change and message.key.startswith(BUDGETS_PREFIX)):
+            value = message.wanted if is_made else stored
+            return _Receipt(message.number, is_made), value, message.wanted != message.expected
+        if not (is_made or message.is_blind):
+            return _Receipt(message.number, False), stored, True
+        before, change = balance_in(stored), decoded(message.change, Change, Change())
+        if change.statements:
+            last = decoded(self._statements(partition, message.key), Statements, Statements())
+            after, verdicts = applied_with_statements(before, change, last, time_ms)
+            self._store_statements(partition, message.key, encode(last), now)
+        else:
+            after, verdicts = applied(before, change, time_ms)
+        is_changed = after != before or not change.only_reads
+        value = encode(after) if is_changed else stored
+        is_write = is_changed or bool(change.statements)
+        return _Receipt(message.number, True, encode(verdicts)), value, is_write
+
+    def _statements(self, partition: int, key: str) -> bytes | None:
+        if key.startswith(CHAINS):
+            return self._retention.remembered(partition, f"statements to {key}")
+        return self._partitions.by_number[partition].rows.get(_row_of_statements(key))
+
+    def _store_statements(self, partition: int, key: str, value: bytes, now: Now) -> None:
+        if key.startswith(CHAINS):
+            self._retention.remember(partition, f"statements to {key}", value, CHAIN_NS, now)
+        else:
+            self._partitions.change(partition).rows.changes[_row_of_statements(key)] = value
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Schedule the cleanup of the rows of a partition that this peer now leads."""
@@ -173,21 +210,8 @@ class RegisterRows(TimedPart):
         self._partitions.change(partition).set_register(name, value)
 
 
-def _outcome(
-    message: SwapWanted, stored: bytes | None, time_ms: int
-) -> tuple[_Receipt, bytes | None, bool]:
-    """Return a new swap's receipt, the value after it, and whether these have to be stored."""
-    is_made = stored == message.expected
-    if not (message.change and message.key.startswith(BUDGETS_PREFIX)):
-        value = message.wanted if is_made else stored
-        return _Receipt(message.number, is_made), value, message.wanted != message.expected
-    if not (is_made or message.is_blind):
-        return _Receipt(message.number, False), stored, True
-    before, change = balance_in(stored), decoded(message.change, Change, Change())
-    after, verdicts = applied(before, change, time_ms)
-    is_write = after != before or not change.only_reads
-    value = encode(after) if is_write else stored
-    return _Receipt(message.number, True, encode(verdicts)), value, is_write
+def _row_of_statements(key: str) -> bytes:
+    return STATEMENTS + blake2b(key.encode(), digest_size=16).hexdigest().encode()
 
 
 def _row_name(key: str) -> str:

@@ -220,6 +220,7 @@ class Attempts:
         self._records = records
         self.readoption = readoption
         self._parameters = context.parameters
+        self._version = context.version
         self._timers = timers
         self._store, self._partitions = context.store, context.partitions
         self._pools, self._dirty = pools, pools.dirty
@@ -1083,10 +1084,11 @@ class Attempts:
         An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
 
         If this leader is stopping too, an attempt with a reservation stays until it counts as
-        silent, which normally leaves it to the next leader. This one could commit its end, and be
-        gone before it has settled with the principal's budget (`limits/settlements.py`).
+        silent, which normally leaves it to the next leader. Without subtotals, this one could
+        commit its end, and be gone before it has settled with the principal's budget.
         """
         is_stopping_too = not self._may_submit("") and peer not in self._catalogue.members
+        is_stopping_too = is_stopping_too and not self._version.allows("tasks.subtotals")
         wait_ns = RECONNECT_NS if has_ended else SILENT_RECONNECT_NS
         for task in flights if has_ended else ():
             assert task.current is not None, "one-attempt-out: in flight without an attempt"

@@ -16,7 +16,10 @@ from protocols.tasks.bounds import (
     plus,
     shortage_of,
 )
+from protocols.tasks.limits.sums import Sums
+from protocols.tasks.messages import PARTITIONS_LIMIT
 from protocols.tasks.routing.registers import decoded
+from protocols.wire import CountField
 
 DEADLOCK_MS = 60_000
 """If nothing is settled for this long, a draw gives up if a reservation may be waiting for it. So
@@ -32,6 +35,9 @@ Signed = Annotated[
     tuple[Annotated[int, msgspec.Meta(ge=-AMOUNT_LIMIT, le=AMOUNT_LIMIT)], ...],
     msgspec.Meta(min_length=len(NOTHING), max_length=len(NOTHING)),
 ]
+Source = Annotated[int, msgspec.Meta(ge=0, lt=PARTITIONS_LIMIT)]
+Instant = tuple[CountField, CountField]
+"""A partition's term, and a number that rises within it."""
 
 
 class Asking(NamedTuple):
@@ -101,11 +107,29 @@ class Verdict(NamedTuple):
     shortage: Shortage | None
 
 
+class Statement(NamedTuple):
+    """A partition's subtotal of a budget (`subtotals.py`), as its leader tells the register.
+
+    Attributes:
+        term: That leader's term, in which it numbers the subtotal's statements.
+        opened: When the subtotal started at zero.
+        revision: How many changes of its row the sums include.
+    """
+
+    partition: Source
+    term: CountField
+    opened: Instant
+    number: CountField
+    revision: CountField
+    sums: Sums
+
+
 class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     """An update that a peer sends to the leader that stores a budget's balance.
 
-    It has the amounts that were spent and released, and the new requests for reservations, each
-    with the number of tasks that make it.
+    It has the statements of partitions, the amounts that were spent and released outside any
+    subtotal, and the new requests for reservations, each with the number of tasks that make it.
+    `sources` has, for each of those, the partition in whose subtotal it counts.
     """
 
     spent: Signed = NOTHING
@@ -116,6 +140,8 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     refusal: Asking | None = None
     demands: Annotated[tuple[tuple[Demand, Amount], ...], msgspec.Meta(max_length=DRAWS_LIMIT)] = ()
     renews: bool = False
+    statements: Annotated[tuple[Statement, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)] = ()
+    sources: Annotated[tuple[Source | None, ...], msgspec.Meta(max_length=DRAWS_LIMIT)] = ()
 
     @property
     def only_reads(self) -> bool:

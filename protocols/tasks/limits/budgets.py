@@ -2,11 +2,11 @@
 
 A run lives in one partition, so its budget is an account that is stored with its tasks. A
 principal's budget is a register, and is drawn from before a reservation is recorded
-(`principals.py`). A reservation that does not fit waits as long as others may still settle for less
-than they reserved. After that it is refused, or people are asked to raise the budget. See
-docs/design/tasks.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
-draw from several registers, one after the other. So does a run's budget for its voters and its
-posted chains (`shared_budgets.py`).
+(`principals.py`, `subtotals.py`). A reservation that does not fit waits as long as others may still
+settle for less than they reserved. After that it is refused, or people are asked to raise the
+budget. See docs/design/tasks.md. A chain's budget (`causes.py`) works as a principal's does, so a
+task may draw from several registers, one after the other. So does a run's budget for its voters and
+its posted chains (`shared_budgets.py`).
 
 Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). All undo steps under
 one budget share it, and what they spend is charged like anything else.
@@ -18,7 +18,7 @@ the caller's register themselves.
 A reservation belongs to its attempt, so a workflow is not suspended while it holds one.
 
 A waiting reservation can deadlock when its own task or an ancestor holds one, so in that case it is
-refused after a minute without progress. A lost leader can leave an amount reserved in a register,
+refused after a minute without progress. A lost voter can leave an amount reserved in a register,
 so leaders renew what their tasks hold. Other requests wait for a minute if nobody does, and for 15
 minutes without progress otherwise. These refusals name the reservations as the cause. An exhausted
 budget refuses reservations, or asks people for more with one question for all that wait at a
@@ -37,7 +37,7 @@ Invariants:
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from operator import neg, sub
 
@@ -83,6 +83,8 @@ from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.limits.principals import Draw, Principal, Settlement
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.limits.shared_budgets import SharedBudgets
+from protocols.tasks.limits.subtotals import Subtotal, Subtotals
+from protocols.tasks.limits.sums import Sums
 from protocols.tasks.options import VoterTerms
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
@@ -137,6 +139,7 @@ class _Want(msgspec.Struct, eq=False):
     """A reservation that a task needs to start an attempt, or that a running attempt requests.
 
     `drawn` is what the budget of each principal has granted, once that budget was asked.
+    `in_subtotals` is the part of that which counts in subtotals.
     `used_ms` is the time that an actor's turn had used when it first asked its caller.
     """
 
@@ -146,6 +149,7 @@ class _Want(msgspec.Struct, eq=False):
     most: Amounts
     since: int
     drawn: dict[str, Amounts] = {}
+    in_subtotals: dict[Subtotal, Amounts] = {}
     used_ms: int = AMOUNT_LIMIT
     has_asked_people: bool = False
     head_starts: dict[str, bool] = {}
@@ -176,6 +180,7 @@ class Budgets:
         gate: Gate,
         registers: Registers,
         uncommitted: UncommittedSettlements,
+        subtotals: Subtotals,
         attempts: Attempts,
         submissions: Submissions,
         actor_calls: ActorCalls,
@@ -191,6 +196,7 @@ class Budgets:
         self._gate = gate
         self._registers = registers
         self._uncommitted = uncommitted
+        self._subtotals = subtotals
         self._attempts = attempts
         self._submissions = submissions
         self._actor_calls = actor_calls
@@ -204,6 +210,8 @@ class Budgets:
         self._questions: dict[str, str] = {}
         """The last question about each principal's budget. All partitions led here share it."""
         self._drawing: dict[Draw, _Want] = {}
+        self._unopened: dict[Subtotal, list[Draw]] = {}
+        """The draws that wait for the first commit of their subtotal."""
         self._answered: list[Draw] = []
         self._head_starts = HeadStarts()
         self._spenders: dict[Task, _Spender] = {}
@@ -414,6 +422,11 @@ class Budgets:
         if (run := Budget(NOTHING, False, key.removeprefix(BUDGETS_PREFIX)).run) in self._waiting:
             self._changed[run] = None
 
+    def retry(self, tasks: Iterable[Task]) -> bool:
+        """Have the reservations retried that wait for these tasks, and return if there are any."""
+        self._changed |= {task.id: None for task in tasks if task.id in self._waiting}
+        return bool(self._changed)
+
     def _has_run_away(self, task: Task, now: Now) -> bool:
         """Stop an attempt that overspends a budget for the second time, and return True if so."""
         for budget, used in self._used(task):
@@ -469,12 +482,17 @@ class Budgets:
                 is_asked = want.request is not None and more != NOTHING
                 if is_asked and self._uncommitted.has_unreserved(task):
                     return task.id  # The draw would overtake that spending.
+                if self._must_be_replicated(want, more):
+                    task.waits_for = "its partition, which stores what it reserves"
+                    return task.id
                 if budget.principal not in want.drawn or more != NOTHING:
                     self._draw(want, Draw(task, budget, more, is_new, self._may_block(want)), now)
                     return ""
             elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
                 return obstacle
-        drawn, want.drawn = want.drawn, {}
+        for subtotal, granted in want.in_subtotals.items():
+            self._subtotals.record(subtotal, task, granted)
+        drawn, want.drawn, want.in_subtotals = want.drawn, {}, {}
         self._drop(want)
         self._put(task, tab, call, drawn)
         self._note_holder(task, now)
@@ -486,6 +504,16 @@ class Budgets:
         else:
             want.request.answer()
         return ""
+
+    def _must_be_replicated(self, want: _Want, more: Amounts) -> bool:
+        """Return whether a task has to reach its partition before it draws tokens or dollars.
+
+        No other leader could settle for a local task. One that spends is replicated anyway.
+        """
+        if not any(more[:CALLS]) or isinstance(want.request, QuoteHold):
+            return False
+        may_move = self._subtotals.are_kept and self._local.voter_of(want.task) is None
+        return may_move and not self._local.replicate(want.task)
 
     def _has_head_start(self, want: _Want, budget: Budget) -> bool:
         if (name := budget.principal) not in want.head_starts:
@@ -654,6 +682,9 @@ class Budgets:
 
     def _drop(self, want: _Want) -> None:
         del self._wants[want.task if want.request is None else want.request.key]
+        for subtotal, granted in want.in_subtotals.items():
+            want.drawn[subtotal.principal] = minus(want.drawn[subtotal.principal], granted)
+            self._restate(subtotal, Sums().minus(Sums(held=granted)))
         for principal, drawn in want.drawn.items():
             if drawn != NOTHING:
                 # No account records this amount, so no other leader could give it back.
@@ -854,7 +885,7 @@ class Budgets:
             self._holders[task] = None
 
     def _renew(self, now: Now) -> None:
-        """Let registers tell a long reservation from one that a lost leader has left behind."""
+        """Let registers tell a long reservation from one that a lost peer has left behind."""
         self._renew_at, tasks = now.monotonic_ns + RENEW_NS, self._store.tasks
         self._holders = {it: None for it in self._holders if tasks.get(it.id) is it}
         for task in self._holders:
@@ -876,14 +907,27 @@ class Budgets:
         if tasks := self._head_starts.take_deferred(name):
             self._give_back(Settlement(name, draw.task, only(CALLS, tasks), NOTHING))
         self._drawing[draw] = want
-        self._principal(draw.budget.principal).add(draw, now.monotonic_ns)
-        want.task.waits_for = f"the budget of {draw.budget.principal!r}"
+        want.task.waits_for = f"the budget of {name!r}"
+        if draw.need != NOTHING and (subtotal := self._subtotals.of(draw.task, name)) is not None:
+            draw.subtotal = subtotal
+            subtotal.pending += 1
+            if not subtotal.is_committed:
+                if not subtotal.revision:
+                    self._commit(Settlement(name, draw.task, NOTHING, NOTHING), subtotal)
+                self._unopened.setdefault(subtotal, []).append(draw)
+                return
+        self._principal(name).add(draw, now.monotonic_ns)
 
     def _drawn(self, draw: Draw, now: Now) -> None:
-        want = self._drawing.pop(draw)
+        want, subtotal = self._drawing.pop(draw), draw.subtotal
+        if subtotal is not None:
+            subtotal.pending -= 1
         if draw.shortage is None:
             name = draw.budget.principal
             want.drawn[name] = plus(want.drawn.get(name, NOTHING), draw.need)
+            if subtotal is not None:
+                before = want.in_subtotals.get(subtotal, NOTHING)
+                want.in_subtotals[subtotal] = plus(before, draw.need)
         elif self._is_live(want):
             principal = self._principal(draw.budget.principal)
             since = principal.balance.since_ms
@@ -902,11 +946,39 @@ class Budgets:
             return  # Its turn has settled with the principal.
         if task.state == LEFT:
             return  # The task's next leader may settle the same amount.
-        if not self._uncommitted.hold(settlement):
+        if (subtotal := self._subtotals.of(task, settlement.principal)) is not None:
+            self._commit(settlement, subtotal)
+        elif not self._uncommitted.hold(settlement):
             self._give_back(settlement)
 
+    def _commit(self, settlement: Settlement, subtotal: Subtotal) -> None:
+        self._subtotals.change(subtotal, settlement.task, settlement.sums)
+        subtotal.pending += 1
+        self._uncommitted.hold(settlement._replace(subtotal=subtotal, revision=subtotal.revision))
+
     def _give_back(self, settlement: Settlement) -> None:
-        self._principal(settlement.principal).settlements.append(settlement)
+        if (subtotal := settlement.subtotal) is None:
+            self._principal(settlement.principal).settlements.append(settlement)
+        else:
+            subtotal.pending -= 1
+            subtotal.committed_revision = settlement.revision
+            if settlement.spent != NOTHING or settlement.released != NOTHING:
+                self._restate(subtotal, settlement.sums)
+
+    def _restate(self, subtotal: Subtotal, more: Sums) -> None:
+        if subtotal.is_led:
+            subtotal.restate(more)
+            self._principal(subtotal.principal).subtotals[subtotal] = None
+
+    def _follow_subtotals(self, now: int) -> None:
+        """State the subtotals of earlier leaders, and send the draws that have waited for a row."""
+        for subtotal in self._subtotals.inherited:
+            self._restate(subtotal, Sums())
+        self._subtotals.inherited.clear()
+        for subtotal in [it for it in self._unopened if it.is_committed or not it.is_led]:
+            for draw in self._unopened.pop(subtotal):
+                self._principal(subtotal.principal).add(draw, now)
+        self._subtotals.watch(now)
 
     # Accounts.
 
@@ -1203,6 +1275,7 @@ class Budgets:
             if settlement.task.id in self._waiting:
                 self._changed[settlement.task.id] = None
         self._uncommitted.ready.clear()
+        self._follow_subtotals(now.monotonic_ns)
         if self._tick_at <= now.monotonic_ns:
             self._tick(now)
         if self._holders and self._renew_at <= now.monotonic_ns:

@@ -12,7 +12,7 @@ sets `repeats=`. Programs that poll, or that sample one prompt many times, must 
 
 import heapq
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
@@ -33,6 +33,7 @@ from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.rates import Rates, needs_turn
 from protocols.tasks.limits.scopes import terms_now
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.limits.subtotals import Subtotals
 from protocols.tasks.messages import DONE, NIL, PermitsWanted, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import TimedPart, WorkLists
@@ -78,6 +79,7 @@ class Gatekeeper(TimedPart):
         budgets: Budgets,
         extras: ExtraCosts,
         settlements: UncommittedSettlements,
+        subtotals: Subtotals,
         firing: ScheduleFiring,
         cache: Cache,
         versions: Versions,
@@ -90,7 +92,7 @@ class Gatekeeper(TimedPart):
         self._store = context.store
         self._local = local
         self._pools = pools
-        self._settlements = settlements
+        self._unsent = settlements.ready, subtotals.inherited
         self._gate = gate
         self._outcomes = outcomes
         self._registers = registers
@@ -145,6 +147,11 @@ class Gatekeeper(TimedPart):
         """
         self.due = 0
         self._budgets.register_changed(key)
+
+    def replicated(self, tasks: Iterable[Task]) -> None:
+        """Retry the reservations that have waited for these tasks to reach a partition led here."""
+        if self._budgets.retry(tasks):
+            self.due = 0
 
     def called(self, message: PermitsWanted) -> None:
         """Handle another leader's request to update the register of a concurrency limit."""
@@ -210,13 +217,13 @@ class Gatekeeper(TimedPart):
 
     def work_lists(self) -> WorkLists:
         """Return the pending work: tasks to check, budget settlements and released permits."""
-        return self._gate.touched, self._settlements.ready, self._permits.releases
+        return self._gate.touched, *self._unsent, self._permits.releases
 
     def deadline(self) -> int:
         """Return when waiting tasks next have to be checked against their limits."""
         if self._permits.releases and self._permits.has_released:
             return 0
-        return 0 if self._gate.touched or self._settlements.ready else self.due
+        return 0 if self._gate.touched or any(self._unsent) else self.due
 
     def _look(self, task: Task, now: Now) -> None:
         if task.state != ACCEPTED:

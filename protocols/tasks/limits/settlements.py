@@ -75,9 +75,9 @@ class UncommittedSettlements(Part):
                     del counts[settlement.task]
 
     def leadership_ended(self, partition: int) -> None:
-        """Drop a lost partition's unsent budget updates. Their amounts may stay reserved.
+        """Drop a lost partition's unsent budget updates, whose commits may be lost.
 
-        The commits for which they waited may be lost.
+        The next leader finds the committed ones in the partition's subtotals.
         """
         self._new[:] = [each for each in self._new if each[0] != partition]
         self._waiting.pop(partition, None)

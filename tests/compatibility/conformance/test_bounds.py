@@ -18,8 +18,9 @@ from protocols.tasks.bounds import (
     TurnWanted,
     call_digest,
 )
-from protocols.tasks.limits.balances import Balance
+from protocols.tasks.limits.balances import Balance, Change, Statement
 from protocols.tasks.limits.rates import Entries
+from protocols.tasks.limits.sums import Sums
 from protocols.tasks.messages import CacheTold, CacheWanted, PartsElsewhere, PartsTold, PartsWanted
 from protocols.tasks.options import StatedOptions
 from protocols.tasks.records import AccountsRecorded, Envelope
@@ -86,6 +87,13 @@ FROZEN = [
         Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=(3, 0, 0, 0)),
         "86a57370656e749401020304a468656c649405060708a672616973656401a873696e63655f6d7302aa636861"
         "6e6765645f6d739403000000aa756e646f5f7370656e749400000000",
+    ),
+    (
+        Change(
+            statements=(Statement(1, 2, (3, 4), 5, 6, Sums(SOME, (-1, 0, 0, 0))),), sources=(1,)
+        ),
+        "82aa73746174656d656e7473919601029203040506949401020304"
+        "94ff00000094000000009400000000a7736f75726365739101",
     ),
     (
         Schedule(name="n", cron="@daily", skill="s", input=SEVEN),

@@ -105,12 +105,7 @@ def test_settlements_are_counted_once_though_a_leader_stops(mesh, victim):
     assert (told["spent"]["tokens"], told["reserved"]["tokens"]) == (400, 0)
 
 
-STAYS_RESERVED = pytest.mark.xfail(
-    raises=AssertionError, reason='A known fault: see "Faults of operations" in the conditions.'
-)
-
-
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=STAYS_RESERVED), 3, 4])
+@pytest.mark.parametrize("seed", [1, 2, 3, 4])
 def test_no_reservation_stays_open_after_all_peers_were_stopped_together(seed):
     with TokenMesh(agents=agent, seed=seed) as mesh:
         acme = mesh.client.options(principal="acme", budget={"tokens": 2000})

@@ -337,7 +337,7 @@ def test_a_request_waits_for_a_long_reservation_but_not_for_ever(mesh, monkeypat
 def test_a_request_gives_up_soon_on_a_reservation_whose_settlement_was_lost(mesh, monkeypatch):
     client = mesh.client.options(budget={"tokens": 100}, principal="lost")
     with monkeypatch.context() as patch:
-        patch.setattr(Budgets, "_give_back", lambda *_: None)
+        patch.setattr(Budgets, "_settle", lambda *_: None)
         client.call(think, most=80, used=1, takes=20)
         mesh.run(1)
     waiting = client.submit(think, most=80, used=1)
