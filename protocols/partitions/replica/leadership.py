@@ -14,7 +14,7 @@ from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.storage.layout import Founding
 from protocols.raft.configuration import Configuration
-from protocols.raft.replica import Replica
+from protocols.raft.replica import Replica, Role
 from protocols.signals import OUTVOTING_CLOCKS
 
 
@@ -96,6 +96,8 @@ class Leadership:
         if self._context.troubles.withdrawn or self.replacement.paused_since:
             self.replacement.pause_withdrawn(now)
         self._raft.heartbeat(now, self._context.lateness.slack_ns)
+        if self._raft.role is not Role.LEADER:
+            return  # Its check of the quorum was due too, and has failed.
         self._raft.check_quorum_early(now, self._context.parameters.heartbeat_ns)
         self.snapshots.tick(now)
         self.repair.tick(now)

@@ -190,6 +190,7 @@ class RunningReplica:
             self.failure, self.due = FAULTY, now
         if self.leadership is not None:
             self.leadership.tick(now, is_stopping)
+        if self.leadership is not None and self.raft.role is Role.LEADER:
             self._is_faulty = self.raft.id in self.leadership.repair.faulty(now)
         if now - self._marked_at >= self._context.parameters.log_age_ns:
             self._old, self._marked, self._marked_at = self._marked, self.raft.applied_index, now

@@ -61,3 +61,14 @@ def test_an_overloaded_leader_hands_nothing_back_until_it_has_been_on_time():
         cluster.run(1)
     assert cluster.leader() != first
     cluster.until(lambda: cluster.leader() == first, seconds=35)
+
+
+def test_a_cut_off_leader_steps_down_in_the_heartbeat_that_ends_its_longer_wait():
+    cluster = settled()
+    stall(cluster, 3.5)
+    cluster.run(25)
+    leader = cluster[cluster.leader()]
+    ended = len(leader.saw(LeadershipEnded))
+    cluster.isolate(leader.name)
+    cluster.run(15)
+    assert len(leader.saw(LeadershipEnded)) > ended
