@@ -7,6 +7,8 @@ Gossip chooses them (`protocols/gossip/rings.py`), and the other protocols read 
 from collections.abc import Collection
 from typing import Protocol
 
+from protocols.machine import SECOND_NS
+
 
 class Everybody:
     """The `Overlay` of a machine that runs without gossip: each of its members is a neighbour."""
@@ -59,6 +61,11 @@ class Overlay(Protocol):
         Peers with the same view compute the same tree. A silent peer cuts it, so whatever travels
         over it needs digests as well.
         """
+
+
+def stretched(duration: int, overlay: Overlay) -> int:
+    """Return a pause or a timeout, multiplied by one plus the seconds of a peer's patience."""
+    return duration * (1 + overlay.patience_ns // SECOND_NS)
 
 
 NO_FORWARDING: Overlay = Everybody(())

@@ -218,7 +218,7 @@ class PeerCore:
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
         relay_rng = random.Random(rng.getrandbits(64))
-        self._bulk = BulkTraffic(rng.getrandbits(SESSION_BITS), self.lags)
+        self._bulk = BulkTraffic(rng.getrandbits(SESSION_BITS), self.lags, self.gossip.overlay)
         self._relay = Relay(keyring, boot, relay_rng, self.gossip, self._bulk)
         self._two_way = TwoWayLinks(
             self.peer, self.gossip, self._relay.linked, self.partitions.is_listed, self._heard_at
@@ -361,6 +361,8 @@ class PeerCore:
 
     def wake(self, now: Now) -> None:
         """Does all that is due at `now`."""
+        if self.gossip.overlay.is_sparse and (due := self.deadline()):  # 0 means "at once".
+            self.gossip.note_lateness(max(0, now.monotonic_ns - max(due, self._now.monotonic_ns)))
         self._begin_step(now)
         for name in self._deadlines.due(now.monotonic_ns):
             self._absorb(name, self._machines[name].wake(self._enter(name, now)))

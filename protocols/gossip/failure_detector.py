@@ -359,6 +359,8 @@ class Watch:
     """It pings in one of this many ticks."""
     pings: int = 0
     ticks: int = 0
+    earlier_pings: int = 0
+    """Those that it had sent before this peer woke late."""
 
 
 class Watches:
@@ -419,6 +421,17 @@ class Watches:
         """Restart every watch from zero pings, because this peer may have missed the acks."""
         for peer in self.peers():
             self.begin(peer, now, self._watches.pop(peer).stride)
+
+    def came_late(self, now: Instant) -> None:
+        """Restart the watches, but not for ever, or a peer that is always late would see no death.
+
+        A watch goes on once it has sent as many pings in all as would justify any accusation.
+        """
+        for peer, watch in list(self._watches.items()):
+            if (pings := watch.earlier_pings + watch.pings) < self.patience_pings():
+                self.begin(peer, now, self._watches.pop(peer).stride)
+                if peer in self._watches:
+                    self._watches[peer].earlier_pings = pings
 
     def lasted(self, peer: bytes, pings: int, now: Instant) -> bool:
         """Whether `peer` has left `pings` pings of its watch unanswered, and had time to answer."""
@@ -526,7 +539,7 @@ class FailureDetector:
         self.health.apply(1)
         self._prober.late_at = now
         self._prober.discard()
-        self._watches.begin_anew(now)
+        self._watches.came_late(now)
 
     def hears_nobody(self, now: Instant) -> bool:
         """Return whether no peer at all has been heard for several probe intervals.

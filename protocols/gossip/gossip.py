@@ -309,6 +309,10 @@ class Gossip:
         """Lifeguard's local health score: 0 is healthy, and higher scores lengthen timeouts."""
         return self._detector.health.score
 
+    def note_lateness(self, late_ns: int) -> None:
+        """Note how late any machine's timer has gone off in a sparse mesh."""
+        self._detector.health.woke(late_ns)
+
     def _view(self) -> int:
         """Return the view checksum, which is equal at peers with equal members and statements."""
         mine = self._own.record
@@ -633,6 +637,8 @@ class Gossip:
 
         This forgets old members, pings dead ones and starts push-pulls.
         """
+        if self._detector.health.score and not self.overlay.is_sparse:
+            self.note_lateness(0)  # The mesh may have been large until lately.
         if self._roster.lost():
             self._roster.forget_old(at)
             self._anti_entropy.retry_lost(at)

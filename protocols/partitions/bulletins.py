@@ -29,6 +29,7 @@ import msgspec
 from protocols.errors import Malformed
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
+from protocols.neighbours import stretched
 from protocols.outbox import Outbox
 from protocols.partitions.membership.members import Members
 from protocols.partitions.messages import (
@@ -247,7 +248,7 @@ class Bulletins:
         if self._soon_at == NEVER:
             is_calm = now >= self._calm_at
             self._pause_ns = SOON_NS if is_calm else min(2 * self._pause_ns, self._idle_ns())
-            self._soon_at = now + self._pause_ns
+            self._soon_at = now + stretched(self._pause_ns, self._overlay)
             self._calm_at = self._soon_at + self._pause_ns
 
     def _plan_idle(self, now: Instant) -> None:

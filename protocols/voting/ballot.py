@@ -87,6 +87,8 @@ NEW, KNOWN, CONTRADICTED, WRONG = "new", "known", "contradicted", "wrong"
 """The results of `Ballot.hear`: how a received answer relates to those already known."""
 RETRY_NS = SECOND_NS
 """The first pause before a voter resends its answer, or an opener its question."""
+TURNS = 3
+"""A slow opener resends its question to one in this many electors at a time."""
 SLACK_NS = 400 * MILLISECOND_NS
 """Δ + ε: every honest leader has an answer this long after an honest elector first saw it."""
 LENIENT_AFTER = 3
@@ -210,6 +212,7 @@ class Ballot:
         self.callers: list[int] = []
         self._resend: Instant = now.monotonic_ns + RETRY_NS
         self._pause = RETRY_NS
+        self._resends = 0
         self._has_begun = False
         """Whether the ballot has been ready, so that the timers of its Simplex instance run."""
         self._is_past_last_call = False
@@ -510,11 +513,12 @@ class Ballot:
         """Send the question to all other electors."""
         self._to_electors(self.asked, ())
 
-    def wake(self, now: Now, slowdown: int) -> None:
+    def wake(self, now: Now, slowdown: int, is_slow: bool) -> None:
         """Handle due timers: sign "no answer" at the close, relay others' answers, and resend.
 
         The pause between two resends doubles, up to `slowdown` times `RETRY_NS`. It shrinks again
-        as the close or the deadline comes near.
+        as the close or the deadline comes near. If this peer `is_slow`, the silent electors take
+        turns at getting the question again, since one that has it makes the others ask for it.
         """
         if now.monotonic_ns >= self.closes and self.may_vote and not self.own:
             reason = "no answer before voting closed"
@@ -527,7 +531,7 @@ class Ballot:
             longest = min(slowdown * RETRY_NS, (needed_by - now.monotonic_ns) // 2)
             self._pause = max(RETRY_NS, min(2 * self._pause, longest))
             self._resend = now.monotonic_ns + self._pause
-            self._resend_messages()
+            self._resend_messages(TURNS if is_slow else 1)
             if self._calls and self.callers:
                 self._poll_former_electors()
         self.go_on(now)
@@ -538,12 +542,13 @@ class Ballot:
         affordable = (self.ends - now.monotonic_ns) // (2 * RESEND_MOST_NS)
         self.instance.simplex.slow_down(max(1, min(slowdown, affordable)))
 
-    def _resend_messages(self) -> None:
+    def _resend_messages(self, turns: int) -> None:
         """Resend this voter's answer, and as the opener resend the question to silent electors."""
         electors = self._electors
         if self.request.opener == self._keyring.peer:
             missing = self.missing() if self.is_drawn else range(len(electors))
-            silent = {electors[voter] for voter in missing}
+            self._resends += 1
+            silent = {electors[voter] for voter in missing if not (voter + self._resends) % turns}
             self._to_electors(self.asked, [each for each in electors if each not in silent])
         if self.own is not None and self.seat is not None:
             self._to_electors(self._shown(self.seat, self.own), ())

@@ -14,6 +14,10 @@ within one step.
 A reply to one peer about one ballot (a `Want`, a question or a certificate) is sent at most once in
 `RETRY_NS`, so that no exchange of messages amplifies itself.
 
+Electors that are short of processor time would share it among all open ballots, and finish none
+before its deadline. So in a large mesh, one that seems slow begins only a few, and ignores further
+questions until their openers repeat them. It still joins any that another elector has begun.
+
 In a small mesh, the first f + 1 live electors show the roll to every member. In one that forwards,
 they show it to the electors, and every peer shows it and any evidence to its neighbours. Both carry
 their own proof. Once a minute a peer also compares with a stranger, in case its neighbours all lie.
@@ -44,7 +48,7 @@ from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
-from protocols.neighbours import NO_FORWARDING, Overlay
+from protocols.neighbours import NO_FORWARDING, Overlay, stretched
 from protocols.outbox import Outbox
 from protocols.signals import MemberDown, MemberForgotten, MemberUp, NeighboursChanged
 from protocols.voting import commands, events, messages
@@ -81,6 +85,8 @@ from protocols.voting.votes import is_vote
 
 OPEN_LIMIT, PER_OPENER_LIMIT = 256, 64
 """The most ballots that are open at this peer at one time, in all and for one opener."""
+SLOW_OPEN_LIMIT = 16
+"""A peer that seems slow halves `OPEN_LIMIT` for each second of its patience, down to this."""
 FULL_RATE_BALLOTS = 8
 """Timers are multiplied by the number of ballots divided by this, rounded down. Otherwise electors
 that have fallen behind would get resends faster than they can read them, and never catch up."""
@@ -283,7 +289,8 @@ class Ballots:
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Handle due timers: end expired ballots, advance the others, and resend the roll."""
-        slowdown = max(1, len(self._open) // FULL_RATE_BALLOTS)
+        # This is stretched twice, because the electors that slow peers ask are slower still.
+        slowdown = stretched(self._slowdown(len(self._open)), self._overlay)
         for ballot in list(self._open.values()):
             if ballot.due() > now.monotonic_ns:
                 continue
@@ -292,7 +299,7 @@ class Ballots:
                 ballot.tell_end(ballot.ending)
                 self._forget(ballot, b"")
             else:
-                ballot.wake(now, slowdown)
+                ballot.wake(now, slowdown, is_slow=self._overlay.patience_ns > 0)
         self._pace_instances(now)
         for ballot in self._open.values():
             if ballot.instance is not None:
@@ -392,7 +399,7 @@ class Ballots:
             )
         refuse_without_quorum(self._roll, self._is_down)
         asked, request = question_of(command, self._roll, self._number + 1, self._keyring)
-        if not self._has_room(self._me):
+        if not self._has_room(self._me) or self._is_too_slow_for_more():
             raise Refused(
                 "Busy",
                 f"this peer already has {len(self._open)} decisions in progress, and no room for "
@@ -428,6 +435,10 @@ class Ballots:
         own = [ballot.request.opener for ballot in self._open.values()].count(opener)
         has_room = len(self._open) < OPEN_LIMIT and own < PER_OPENER_LIMIT
         return has_room and self._history.has_room_for(opener)
+
+    def _is_too_slow_for_more(self) -> bool:
+        patience_s = self._overlay.patience_ns // SECOND_NS
+        return len(self._open) >= max(SLOW_OPEN_LIMIT, OPEN_LIMIT >> patience_s)
 
     def _new_ballot(
         self, asked: messages.Question, request: Request, roll: Roll, now: Now
@@ -507,11 +518,15 @@ class Ballots:
     def _pace_instances(self, now: Now) -> None:
         """Fit the timers of the Simplex instances to how many of them are running."""
         settling = [ballot for ballot in self._open.values() if ballot.is_settling]
-        slowdown = len(settling) // FULL_RATE_BALLOTS
+        slowdown = self._slowdown(len(settling))
         if slowdown > 1 or self._is_slowed:
             for ballot in settling:
                 ballot.slow_down(slowdown, now)
         self._is_slowed = slowdown > 1
+
+    def _slowdown(self, ballots: int) -> int:
+        """Return the factor of the timers, given the ballots that this peer has to keep up with."""
+        return stretched(max(1, ballots // FULL_RATE_BALLOTS), self._overlay)
 
     def _forget(self, ballot: Ballot, certificate: bytes) -> None:
         del self._open[ballot.id]
@@ -535,6 +550,8 @@ class Ballots:
             self._send_certificate(link, ballot, now)
             return
         request, roll = decode_request(message.request), self._roll
+        if roll is not None and link not in roll.electors and self._is_too_slow_for_more():
+            return
         if request is None or not is_asked(self._keyring, request, message):
             self._out.blame(link, "a ballot's question that its opener did not sign")
             return

@@ -40,12 +40,14 @@ from mesh.core.bulk.line_window import Window
 from mesh.core.bulk.messages import PIECE_BYTES, Mark, Marked, Piece
 from protocols.lags import NOTICED_NS, RESUMES_NS
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, encode
 
 QUEUE_BYTES = 64 * 1024 * 1024
 """The bytes that are kept for one peer. A message beyond them is dropped."""
 ASK_FIRST_NS, ASK_MOST_NS = 100 * MILLISECOND_NS, SECOND_NS
-"""The pauses between marks while none is answered, on top of a round trip."""
+"""The pauses between marks while none is answered, on top of a round trip and of half the patience
+of a peer that seems slow."""
 GIVE_UP_NS = RESUMES_NS
 """All that waits is dropped after this long without progress."""
 ANSWER_NS = SECOND_NS
@@ -82,8 +84,9 @@ class Sender:
         due: When `wake` is wanted, or `NEVER`.
     """
 
-    def __init__(self, session: int) -> None:
+    def __init__(self, session: int, overlay: Overlay = NO_FORWARDING) -> None:
         """Take a random number, from which the sessions are counted."""
+        self._overlay = overlay
         self.lanes: dict[Hashable, deque[_Message]] = {}
         self.window = Window()
         self.due: Instant = NEVER
@@ -226,7 +229,8 @@ class Sender:
         return since
 
     def _ask_later(self, now: Instant) -> None:
-        self.due = now + self._pause_ns + min(self.window.round_trip_ns, ASK_MOST_NS)
+        pause_ns = self._pause_ns + self._overlay.patience_ns // 2
+        self.due = now + pause_ns + min(self.window.round_trip_ns, ASK_MOST_NS)
 
     def answered(self, answer: Marked, now: Instant) -> int:
         """Take an answer. If it shows progress, return the age of the oldest message, or else 0."""

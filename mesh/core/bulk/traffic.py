@@ -10,6 +10,7 @@ from mesh.core.bulk.sender import Frame, Sender
 from mesh.core.routing import AUCTION, GOSSIP, MACHINE_OF, PARTITIONS
 from protocols.lags import IN, OUT, Lags
 from protocols.machine import NEVER, Instant
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.tasks.messages import Beat, ResultsAck
 from protocols.wire import MESSAGE_LIMIT
 
@@ -35,10 +36,11 @@ class BulkTraffic:
         work: Containers that are all empty while there is no deadline, and nothing to `take`.
     """
 
-    def __init__(self, session: int, lags: Lags) -> None:
+    def __init__(self, session: int, lags: Lags, overlay: Overlay = NO_FORWARDING) -> None:
         """Take a random `session` of `SESSION_BITS`, and the `lags` to keep up to date."""
         self._session = session
         self._lags = lags
+        self._overlay = overlay
         self._senders: dict[bytes, Sender] = {}
         self._receivers: dict[bytes, Receiver] = {}
         self._ready: dict[bytes, None] = {}
@@ -69,7 +71,7 @@ class BulkTraffic:
             if len(self._senders) >= PEERS_LIMIT:
                 return size <= MESSAGE_LIMIT
             self._session += SESSIONS_APART
-            sender = self._senders[to] = Sender(self._session)
+            sender = self._senders[to] = Sender(self._session, self._overlay)
         self._ready[to] = None
         # Two short messages may be equal by chance, such as two requests to count something.
         return sender.offer(lane, data, now, may_repeat=order is not None or size <= SHORT_BYTES)

@@ -160,10 +160,15 @@ def _partitions(entries: Sequence[PeerEntry], statuses: dict[str, Status]) -> st
 def _wait_for_handovers(
     entries: Sequence[PeerEntry], statuses: dict[str, Status], ends: float
 ) -> None:
-    """Wait until each peer leads its share, so that the first calls stay at their client's peer."""
+    """Wait until each peer leads its share, so that the first calls stay at their client's peer.
+
+    If there are more peers than partitions, some get no share, and the wait would gain little.
+    """
     while time.monotonic() < ends:
         peers = _replication(entries, statuses)
-        if not isinstance(peers, str) and are_leaders_final(peers):
+        if not isinstance(peers, str) and (
+            all(len(peers) > it.partitions for it in peers) or are_leaders_final(peers)
+        ):
             return
         time.sleep(poll_s(len(entries)))
 

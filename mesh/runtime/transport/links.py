@@ -20,9 +20,10 @@ the peer's door any more, and `LinkUnanswered` when a dial got no answer.
 While a link is down, up to 4,096 messages or 8 MiB are queued for it. The oldest are dropped when
 the queue is full, as is any message that has waited for five seconds.
 
-A broken connection is dialled again at once, and then with a backoff of up to 2 s. A paused process
-still listens, so it is never reported with `refused=True`. Each step of a dial has 7 s, and the
-longest takes five round trips, so hosts can be a second of round trip apart.
+A broken connection is dialled again at once, and then with a backoff of up to 2 s, or 6 s at an
+overloaded peer. A paused process still listens, so it is never reported with `refused=True`. Each
+step of a dial has 7 s, and the longest takes five round trips, so hosts can be a second of round
+trip apart.
 """
 
 import random
@@ -171,6 +172,7 @@ class Links:
         now: Callable[[], Now],
         rng: random.Random,
         idle_after_ns: int = IDLE_AFTER_NS,
+        patience_ns: Callable[[], int] = int,
     ) -> None:
         """Set up the table of links, none of which is open yet.
 
@@ -180,7 +182,9 @@ class Links:
             now: reads the clock.
             rng: draws epochs and spreads backoffs.
             idle_after_ns: after how long without a message a link is closed.
+            patience_ns: returns `Overlay.patience_ns`, half of which is added to each backoff.
         """
+        self._patience_ns = patience_ns
         self.counters = LinkCounters()
         self._dialler = dialler
         self._submit = submit
@@ -410,4 +414,5 @@ class Links:
 
     def _backoff_s(self, failures: int) -> float:
         backoff_ns = min(BACKOFF_LIMIT_NS, BACKOFF_FIRST_NS << min(failures - 1, 16))
+        backoff_ns += self._patience_ns() // 2
         return backoff_ns * self._rng.uniform(0.5, 1.0) / SECOND_NS

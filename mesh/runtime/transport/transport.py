@@ -34,6 +34,7 @@ from mesh.runtime.transport.zap import AdmittedPeers, ZapHandler
 from protocols.credentials import CLOCK_TOLERANCE_S, CredentialRefused
 from protocols.gossip.commands import Contact
 from protocols.machine import SECOND_NS, Now
+from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.versions import OLDEST_VERSION
 
 STOP_PATIENCE_S = 1.0
@@ -74,7 +75,7 @@ class Transport:
         introduced: Introduced = lambda curve: b"",
         active_version: Callable[[], int] = lambda: OLDEST_VERSION,
         waited: Callable[[float], None] = lambda seconds: None,
-        is_sparse: Callable[[], bool] = lambda: False,
+        overlay: Callable[[], Overlay] = lambda: NO_FORWARDING,
     ) -> None:
         """Create the parts of the transport, without listening yet.
 
@@ -93,9 +94,9 @@ class Transport:
             introduced: Returns gossip's credential for a CURVE key (`MemberKeys.credential`).
             active_version: Returns the mesh version.
             waited: Is called with the seconds for which received frames have waited.
-            is_sparse: Returns whether only some members are this peer's neighbours.
+            overlay: Returns gossip's, which says whether the mesh is large and this peer slow.
         """
-        self._sockets = Sockets(keys, is_sparse)
+        self._sockets = Sockets(keys, lambda: overlay().is_sparse)
         self._admitted = AdmittedPeers(now)
         self._zap = ZapHandler(
             self._sockets, self._admitted, lambda key: self._handshakes.knows(key)
@@ -116,7 +117,9 @@ class Transport:
             active_version=active_version,
         )
         self._inbound = Inbound(self._sockets, self._admitted, steps, waited)
-        self.links = Links(dialler, steps.submit, now, rng, idle_after_ns)
+        self.links = Links(
+            dialler, steps.submit, now, rng, idle_after_ns, lambda: overlay().patience_ns
+        )
         self._two_way = TwoWay(
             self._sockets, dialler, self._handshakes, self._admitted, self.links, steps,
             lambda: self._address,

@@ -54,7 +54,7 @@ from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blackboard.writes.writers import Writers
 from protocols.lags import Lags
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
-from protocols.neighbours import Overlay
+from protocols.neighbours import Overlay, stretched
 from protocols.outbox import Outbox
 
 JITTER_PERCENT = 20
@@ -305,7 +305,12 @@ class AntiEntropy:
             return False
         # If this peer's own line is slow, another member would only send the same ops again.
         lag_ns = max(self._lags.of(it, now) for it in (session.peer, *self._overlay.neighbours()))
-        return now - session.useful_at >= TAKEOVER_NS + lag_ns
+        return now - session.useful_at >= self.takeover_ns + lag_ns
+
+    @property
+    def takeover_ns(self) -> int:
+        """`TAKEOVER_NS`, or longer while this peer seems slow."""
+        return stretched(TAKEOVER_NS, self._overlay)
 
     @property
     def source(self) -> bytes:

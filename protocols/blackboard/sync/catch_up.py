@@ -22,7 +22,7 @@ from protocols.blackboard.sync.short_digests import ShortDigests
 from protocols.blackboard.values.former_writers import is_former
 from protocols.board_vectors import Dependency, dependencies_in, vector_with
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
-from protocols.neighbours import Overlay
+from protocols.neighbours import Overlay, stretched
 from protocols.outbox import Outbox
 from protocols.signals import VECTOR_BYTES_LIMIT, VectorAwaited
 from protocols.wire import encode
@@ -181,8 +181,8 @@ class CatchUp:
             self._outbox.emit(VectorAwaited(vector, self.includes(vector)))
             return
         if not self._waits:
-            self._ask_at = now + FIRST_ASK_NS
-        self._ask_at = min(self._ask_at, now + ASK_NS)
+            self._ask_at = now + FIRST_ASK_NS + self._overlay.patience_ns // 4
+        self._ask_at = min(self._ask_at, now + stretched(ASK_NS, self._overlay))
         self._waits[vector] = (now + WAIT_NS, missing)
 
     def finish_input(self, now: Now) -> None:
@@ -199,10 +199,10 @@ class CatchUp:
                 self._waits[vector] = (ends, missing)
         if self._waits and self._ask_at <= at:
             newest_began = next(reversed(self._waits.values()))[0] - WAIT_NS
-            self._ask_at = at + max(ASK_NS, at - newest_began)
+            self._ask_at = at + max(stretched(ASK_NS, self._overlay), at - newest_began)
             ends, (writer, _, _) = next(iter(self._waits.values()))
             if self._overlay.forwards:
-                is_overdue = at - (ends - WAIT_NS) >= ASK_WRITER_NS
+                is_overdue = at - (ends - WAIT_NS) >= stretched(ASK_WRITER_NS, self._overlay)
                 self._short_digests.hurry(writer if is_overdue else None, now)
             if not self._overlay.forwards or self._anti_entropy.is_asking(at):
                 self._anti_entropy.hurry(writer, now)

@@ -10,10 +10,11 @@ So the cost of a comparison follows the number of differences, and hardly that o
 (`vector_tree`). A write that was merely on its way has usually arrived by the last step.
 
 These rounds repair the tree over which writes are pushed (`pushes`), as the lazy pushes of Plumtree
-do (Leitão et al. 2007). A peer whose copy has changed begins one after `QUICK_NS`, and the interval
-then doubles. It takes its neighbours in turn, and the overlay's stranger in every fourth round.
-If a member shows ops and then does not send them, the peer compares with all its neighbours. It
-pulls only from members that it has chosen itself, so distant liars cannot keep it busy.
+do (Leitão et al. 2007). A peer whose copy has changed begins one after `QUICK_NS` and its patience,
+and the interval then doubles. It takes its neighbours in turn, and the overlay's stranger in every
+fourth round. If a member shows ops and then does not send them, the peer compares with all its
+neighbours. It pulls only from members that it has chosen itself, so distant liars cannot keep it
+busy.
 
 Deviations from Plumtree: the messages carry checksums instead of ids, so their size does not grow
 with the rate of writes. A repair does not change the tree, so a liar cannot attract its branches.
@@ -35,7 +36,7 @@ from protocols.blackboard.log.version_vectors import (
 from protocols.blackboard.messages import FANOUT, BucketsShown, BucketSums, ShortDigest
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.store import Store
-from protocols.blackboard.sync.anti_entropy import TAKEOVER_NS, AntiEntropy, jittered
+from protocols.blackboard.sync.anti_entropy import AntiEntropy, jittered
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.sync.vector_tree import VectorTree, bucket_of, differing
 from protocols.blackboard.writes.writers import Writers
@@ -121,6 +122,7 @@ class ShortDigests:
         self._compare_within(self._parameters.sync_interval_ns if is_busy else QUICK_NS, now)
 
     def _compare_within(self, interval_ns: int, now: Instant) -> None:
+        interval_ns += self._overlay.patience_ns
         self._pause_ns = min(self._pause_ns, interval_ns)
         if self._next_at > now + 2 * interval_ns:
             self._next_at = now + jittered(interval_ns, self._rng)
@@ -199,7 +201,7 @@ class ShortDigests:
             if any(each.prefix > mine.get(each.chain, none).prefix for each in shown.floor):
                 self._send_whole(link, now)
             elif may_ask and self._anti_entropy.pull(link, more, at):
-                self._pulled_at, self._check_at = at, at + TAKEOVER_NS
+                self._pulled_at, self._check_at = at, at + self._anti_entropy.takeover_ns
                 self.due = min(self._next_at, self._check_at)
         if shown.is_reply_wanted:
             theirs = {each.chain: IntervalSet.of(each) for each in vector}

@@ -16,8 +16,9 @@ leads a partition, or if a client or a task reads it or deletes from it. A wait 
 only fetches what the writers hold, unless such waits are frequent.
 
 The mesh is *busy* while its peers together write more than `BUSY_RATE` segments a second, once a
-burst of a second's worth has been used up. A writer holds a segment only while it finds the mesh
-busy itself, and never for the members that it asks to confirm the write.
+burst of a second's worth has been used up. A peer that seems slow finds it busy at a few segments a
+second. A writer holds a segment only while it finds the mesh busy itself, and never for the members
+that it asks to confirm the write.
 
 In a mesh that forwards, only a leaf of the tree asks for batches, and it asks its one branch. So a
 batch delays nobody else.
@@ -41,6 +42,8 @@ from protocols.outbox import Outbox
 
 CONFIRMERS_NS = 60 * SECOND_NS
 BUSY_RATE = 100
+SLOW_SEGMENTS = 4
+"""A peer that seems slow finds the mesh busy at this many segments in the time of its patience."""
 BATCH_NS = 500 * MILLISECOND_NS
 BATCH_BYTES = 64 * 1024
 UNUSED_NS = 10 * SECOND_NS
@@ -94,12 +97,13 @@ class Pushes:
 
     def _count(self, segments: int, now: Instant) -> bool:
         """Count new segments, and return whether the mesh is busy."""
-        spent_until = max(self._spent_until, now) + segments * SECOND_NS // BUSY_RATE
+        cost_ns = SECOND_NS // BUSY_RATE + self._overlay.patience_ns // SLOW_SEGMENTS
+        spent_until = max(self._spent_until, now) + segments * cost_ns
         self._spent_until = min(spent_until, now + 2 * SECOND_NS)
         return self._spent_until > now + SECOND_NS
 
     def is_busy(self, now: Instant) -> bool:
-        """Return whether the peers together write more than `BUSY_RATE` segments a second."""
+        """Return whether the peers together write so much that batches are worth their delay."""
         return self._spent_until > now + SECOND_NS
 
     # As a writer or a forwarder.

@@ -45,6 +45,8 @@ EARLY_VOTE_NS = 40 * MILLISECOND_NS
 VOTING_NS = 200 * MILLISECOND_NS
 """A replica that has voted makes no early try for this long, times its place among the voters. An
 election needs two syncs, and a try in the meantime would abandon it or depose its winner."""
+SPARSE_VOTING_NS = 4 * VOTING_NS
+"""The same in a large mesh, where the voters may also have to dial each other first."""
 SPARE_DELAY_NS = 100 * MILLISECOND_NS
 """A voter that commits do not need writes this often under load, instead of once for each commit.
 It is also the longest that a commit waits if the voter that they did need stalls."""
@@ -169,7 +171,8 @@ class RunningReplica:
             return
         if self._open_elections:
             turns = self._open_elections * (1 + (self._place() or 0))
-            self._early_vote_at = self._voted_at + turns * VOTING_NS
+            voting_ns = SPARSE_VOTING_NS if self._context.members.overlay.is_sparse else VOTING_NS
+            self._early_vote_at = self._voted_at + turns * voting_ns
             if self._early_vote_at > now:
                 return
         self._early_vote_at = NEVER

@@ -12,7 +12,7 @@ from mesh.core.outward import Accuse
 from protocols.blackboard.messages import AskDigest
 from protocols.effects import Send
 from protocols.gossip.commands import Join
-from protocols.machine import SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import NeighboursChanged
 from protocols.wire import decode_frame
 from simulations.world.peer import SimulatedPeer
@@ -118,3 +118,36 @@ def test_a_peer_that_is_cut_off_alone_soon_calls_its_copy_stale(monkeypatch):
     world.network.heal()
     world.run(20 * SECOND_NS)
     assert not peer.core.board.freshness.why_stale
+
+
+def wake_late(world, peer, late_ms, times):
+    for _ in range(times):
+        due = max(world.now, peer.clocks.when(peer.core.deadline()))
+        world.run(max(0, due - world.now - MILLISECOND_NS))
+        peer.paused_until = due + late_ms * MILLISECOND_NS
+        world.run(peer.paused_until + MILLISECOND_NS - world.now)
+
+
+@pytest.mark.parametrize(
+    ("late_ms", "times", "scores"), [(2, 60, {0}), (100, 60, range(2, 9)), (200, 1, {0, 1})]
+)
+def test_a_peer_whose_timers_are_all_a_little_late_is_patient_until_they_are_not(
+    monkeypatch, late_ms, times, scores
+):
+    world = started_together(monkeypatch).world
+    gossip = world.peers[0].core.gossip
+    world.run(5 * SECOND_NS)
+    wake_late(world, world.peers[0], late_ms, times)
+    assert (score := gossip.local_health) in scores
+    assert gossip.overlay.patience_ns == score * SECOND_NS
+    world.run(20 * SECOND_NS)
+    assert gossip.local_health == 0
+
+
+def test_a_little_lateness_slows_nothing_in_a_small_mesh():
+    world = World(1, 3)
+    for peer in world.peers:
+        peer.start(())
+    world.run(5 * SECOND_NS)
+    wake_late(world, world.peers[0], 100, 60)
+    assert world.peers[0].core.gossip.local_health == 0

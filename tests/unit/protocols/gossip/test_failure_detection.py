@@ -437,3 +437,13 @@ def test_plain_swim_kills_when_the_timer_ends_and_not_before() -> None:
     assert events(one.run(5.3), MemberDown) == []
     assert peer_id(1) in [e.peer for e in events(one.run(0.5), MemberDown)]
     assert one.gossip.local_health == 0
+
+
+def test_a_peer_that_is_always_late_still_sees_a_death() -> None:
+    one = One(members=8)
+    for accuser in (2, 3, 4):
+        one.hear(accuser, accusation(1, accuser))
+    for nonce in range(60):
+        one.oversleep(300)
+        one.plain(2, Ping(nonce, 0))
+    assert one.state(1) == "dead"

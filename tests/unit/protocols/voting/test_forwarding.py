@@ -1,16 +1,19 @@
 """Rolls, evidence and clocks in a mesh that forwards, where a peer has only two neighbours."""
 
+import pytest
 from msgspec.structs import replace
 
 from protocols.effects import Emit, Send
+from protocols.errors import Refused
 from protocols.log_clock import READ_NS, LogClock
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Now
 from protocols.signals import ClocksWanted, NeighboursChanged
-from protocols.voting.ballots import STRANGER_NS, Ballots
-from protocols.voting.commands import AdoptElectorate
+from protocols.voting.ballots import SLOW_OPEN_LIMIT, STRANGER_NS, Ballots
+from protocols.voting.commands import AdoptElectorate, OpenBallot
 from protocols.voting.events import ElectorateSettled
 from protocols.voting.log import Log
-from protocols.voting.messages import RollKnown, RollShown
+from protocols.voting.messages import Question, RollKnown, RollShown
+from protocols.wire import encode
 from tests.support.protocols.members import up
 from tests.support.protocols.ring_overlay import RingOverlay
 from tests.support.protocols.voting_machines import BALLOT_MESH, LOG_MESH, LogMesh, bundle, signer
@@ -80,3 +83,39 @@ def test_electors_read_each_others_clocks_although_they_are_no_neighbours():
         events = [it.event for it in log.wake(later(turn * READ_NS)) if isinstance(it, Emit)]
         (wanted,) = [event for event in events if isinstance(event, ClocksWanted)]
         assert len(set(wanted.peers) - {me}) == 3
+
+
+def ask(opener, number):
+    effects = opener.submit(OpenBallot(number, "review", "1", encode(number)), NOW)
+    return next(it.message for it in effects if isinstance(it, Send))
+
+
+def begins(elector, link, question):
+    return bool(elector.receive(PEERS[link], PEERS[link], question, NOW))
+
+
+def test_a_slow_elector_begins_few_ballots_but_joins_those_that_another_has_begun():
+    (elector, overlay, _), (opener, *_) = member(0), member(9)
+    *first, shown, later = (ask(opener, number) for number in range(SLOW_OPEN_LIMIT + 2))
+    overlay.patience_ns = 5 * SECOND_NS
+    assert all(begins(elector, 9, question) for question in first)
+    assert not begins(elector, 9, shown)
+    assert begins(elector, 1, shown)
+    with pytest.raises(Refused, match="Busy"):
+        ask(elector, 1)
+    assert not begins(elector, 9, later)
+    overlay.patience_ns = 0
+    assert begins(elector, 9, later)
+
+
+@pytest.mark.parametrize(("patience_s", "most"), [(0, 4), (2, 2)])
+def test_a_slow_opener_repeats_its_question_to_the_electors_in_turn(patience_s, most):
+    opener, overlay, _ = member(9)
+    overlay.patience_ns = patience_s * SECOND_NS
+    ask(opener, 1)
+    rounds = []
+    for _ in range(3):
+        effects = opener.wake(Now(opener.deadline(), NOW.wall_ns))
+        rounds.append([it.to for it in effects if isinstance(it.message, Question)])
+    assert max(map(len, rounds)) == most
+    assert {to for each in rounds for to in each} == set(PEERS[:4])

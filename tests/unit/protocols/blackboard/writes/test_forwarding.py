@@ -8,7 +8,14 @@ from protocols.blackboard.commands import CopyUsed
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.log.ops import Op
 from protocols.blackboard.log.segments import NO_HEADER, write_segment
-from protocols.blackboard.messages import AskBatches, ForkShown, Push, Stored, WritersShown
+from protocols.blackboard.messages import (
+    AskBatches,
+    ForkShown,
+    Push,
+    ShortDigest,
+    Stored,
+    WritersShown,
+)
 from protocols.blackboard.parameters import ACKS_WANTED
 from protocols.blackboard.writes import remote_writes
 from protocols.blackboard.writes.pushes import BATCH_NS, BUSY_RATE, CONFIRMERS_NS
@@ -164,3 +171,23 @@ def test_only_an_unused_leaf_gets_batches():
     assert boards.value(leaf, "b") != BUSY_RATE - 1
     boards.tell(leaf, CopyUsed())
     assert boards.value(leaf, "b") == BUSY_RATE - 1
+
+
+def test_slow_peers_batch_a_few_writes_already_and_compare_less_often():
+    def counted(patience_ns):
+        boards = in_a_line(6)
+        for peer in boards.peers:
+            peer.overlay.patience_ns = patience_ns
+        sent = watch(boards)
+        for number in range(50):
+            boards.put(boards.peers[0], "a", number)
+            boards.wait(0.1)
+        kinds = Counter(type(it) for _, _, it in sent)
+        boards.wait(BATCH_NS / SECOND_NS)
+        assert {boards.value(peer, "a") for peer in boards.peers} == {49}
+        return kinds
+
+    healthy, slow = counted(0), counted(2 * SECOND_NS)
+    assert not healthy[AskBatches]
+    assert slow[AskBatches]
+    assert slow[ShortDigest] < healthy[ShortDigest] / 4
