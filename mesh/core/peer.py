@@ -88,6 +88,7 @@ from protocols.majority_clock import ClockHeard, TimeSkipped
 from protocols.partitions.events import RouteChanged
 from protocols.partitions.storage.store import Store
 from protocols.signals import (
+    ContactResumed,
     CredentialRenewed,
     MemberDown,
     MemberForgotten,
@@ -195,6 +196,7 @@ class PeerCore:
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
         self.partitions, self.clock = machines.partitions, machines.clock
+        self.tasks.await_join()
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
         self._retention_ms = settings.tasks.runs_age_ns // MILLISECOND_NS
@@ -226,6 +228,7 @@ class PeerCore:
         self._shown_relays: tuple[bytes, ...] = ()
         self._reachability = Reachability()
         self._now = Now(0, 0)
+        self._paused_after_ns = settings.gossip.paused_after_ns
         self._date: Now | None = None
         """The time of this step with the majority's date, or None if that has to be worked out."""
 
@@ -475,7 +478,12 @@ class PeerCore:
     def _begin_step(self, now: Now) -> None:
         if self.clock.observe(now):
             self._deadlines.stale[CLOCK] = None
+        idle_ns = now.wall_ns - self._now.wall_ns
         self._now, self._date = now, now if self.clock.is_plain else None
+        if idle_ns > self._paused_after_ns and self.gossip.is_unaware(now) and self.gossip.alive():
+            # This step may start a task before gossip has reported the freeze.
+            self._enqueue([(TASKS, ContactResumed())])
+            self._end_step(now)
 
     def _enter(self, name: str, now: Now) -> Now:
         """Let a machine take part in the step, so its deadline may change. Return its time."""

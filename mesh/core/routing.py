@@ -222,10 +222,10 @@ def _committed(event: partition_events.Committed) -> list[Routed]:
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     MemberSuspected: (TASKS, BOARD),
-    NeighboursChanged: (BOARD, PARTITIONS, VOTING, LOG, CLOCK),
-    JoinBegun: (BOARD,),
+    NeighboursChanged: (BOARD, PARTITIONS, VOTING, LOG, CLOCK, TASKS),
+    JoinBegun: (BOARD, TASKS),
     ContactLost: (BOARD,),
-    ContactResumed: (BOARD,),
+    ContactResumed: (TASKS, BOARD),
     MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, PARTITIONS, CLOCK),
     ClocksWanted: (GOSSIP,),
     ClocksJudged: (PARTITIONS,),

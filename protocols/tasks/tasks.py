@@ -23,8 +23,10 @@ from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.quotes import QuotesAsked, QuotesOpened
 from protocols.signals import (
     BoardCopy,
+    ContactResumed,
     DepartureLearned,
     DrainsKnown,
+    JoinBegun,
     Labels,
     LoadChanged,
     MemberDown,
@@ -32,6 +34,7 @@ from protocols.signals import (
     MembersRemembered,
     MemberSuspected,
     MemberUp,
+    NeighboursChanged,
     PartitionLed,
     PartitionLost,
     PartitionRouted,
@@ -229,6 +232,10 @@ class Tasks:
             imports=self._imports, worker=self._worker, board_claims=self._board_claims,
             outbox=outbox, count_local_tasks=leader.local.count_open,
         )  # fmt: skip
+
+    def await_join(self) -> None:
+        """Start no local task before `JoinBegun`, from when this peer asks what is paused."""
+        self._leader.pause_replication.await_start()
 
     # The machine.
 
@@ -791,6 +798,14 @@ class Tasks:
             self._leaders.changed(now.monotonic_ns)
             self._leaders_changed(now, command.peer)
 
+    def _on_join_begun(self, command: JoinBegun, now: Now) -> None:
+        others = (*command.contacts, *command.members, *command.stopped)
+        self._leader.pause_replication.catch_up(others, now)
+
+    def _on_contact_resumed(self, command: ContactResumed, now: Now) -> None:
+        others = (*self._catalogue.members, *self._leaders.away())
+        self._leader.pause_replication.catch_up(others, now)
+
     def _on_member_forgotten(self, command: MemberForgotten, now: Now) -> None:
         self._parts.forget_peer(command.peer)
         self._catalogue.remote.forget(command.peer)
@@ -903,6 +918,11 @@ class Tasks:
         commands.AddPart: lambda self, command, now: self._streams.add(command, now.monotonic_ns),
         commands.ReadParts: lambda self, command, now: self._streams.read(
             command, now.monotonic_ns
+        ),
+        JoinBegun: _on_join_begun,
+        ContactResumed: _on_contact_resumed,
+        NeighboursChanged: lambda self, command, now: (
+            self._leader.pause_replication.neighbours_changed(command)
         ),
         MemberUp: _on_member_up,
         MemberSuspected: _on_member_suspected,

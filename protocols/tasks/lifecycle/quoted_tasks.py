@@ -304,7 +304,7 @@ class QuotedTasks(TimedPart):
 
     def _open(self, bidding: _Bidding, now: Now) -> None:
         task, window, envelope = bidding.task, bidding.window, bidding.task.envelope
-        if self._gate.pauses.by_target and self._gate.pauses.of(task) is not None:
+        if self._gate.may_be_paused(task):
             self.take_back(task)  # A quote may cost money, or end the task.
             return
         window.to_ask.pop(bidding, None)

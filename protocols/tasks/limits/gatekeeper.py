@@ -280,6 +280,10 @@ class Gatekeeper(TimedPart):
         if reason := self._local.holds_back(task):
             task.waits_for = reason
             return False
+        if self._gate.pauses.may_be_old and self._gate.awaits_pauses(task):
+            task.waits_for = "news of what was paused while this peer was out of touch"
+            self._pools.touch(pool_of(task))  # It may have left a slot unused.
+            return False
         if is_voters_call(envelope) and self._place_voters_call(task, now):
             return False
         if envelope.skill == SCHEDULE:

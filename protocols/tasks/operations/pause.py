@@ -4,31 +4,41 @@
    expects. So a repeated or late request changes nothing.
 2. After the commit, that leader sends the table to itself. A peer that receives a newer table
    applies it, and stores it in its journal and in every partition that it leads.
-3. Leaders send their table to each member until that member has stored it. In a large mesh, the
-   leaders tell each other, and share out the other members (`Leaders.serving`).
-4. The operator's peer waits until every partition has committed the table.
-
-A new leader finds the table in its partition, before it starts any task. The copy in the journal
-serves the local store, which works without a leader.
+3. A peer sends its table to each neighbour until that one has stored it. If all members are
+   neighbours, only the leaders do.
+4. The operator's peer asks the leaders who has the table. Each then sends it to its share of the
+   members (`Leaders.serving`), because only a member's own confirmation counts.
 
 The operator's peer answers once every partition and every live member has the table, or else after
 a few seconds with those that are missing.
+
+A new leader finds the table in its partition, before it starts any task. The copy in the journal
+serves the local store, which works without a leader. That copy may be old after a start, a freeze
+or a time without contact. The peer then holds its local tasks, sends its table to its neighbours,
+and confirms none of theirs. It goes on as soon as one of these things happens:
+
+- A member confirms a revision that this peer has. One with a newer table sends that first.
+- This peer begins to lead a partition, or a majority confirms that it still leads one.
+- All other peers have sent their tables, as when a small mesh starts together.
+- `ALONE_NS` has passed and no member is up, or `UNANSWERED_NS` has passed. A peer that is cut off
+  has to go on working.
 
 Invariants:
     partitions-have-pauses: no partition that is led here has an older table than this peer.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.signals import MemberDown, MemberUp
+from protocols.signals import MemberDown, MemberUp, NeighboursChanged
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import ANY_PARTITION, PausesStored, PausesTold
-from protocols.tasks.parts import Part, WorkLists
+from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER
+from protocols.tasks.parts import Part, TimedPart, WorkLists
 from protocols.tasks.pause_table import (
     PAUSES_LIMIT,
     CurrentVersion,
@@ -47,8 +57,8 @@ HOME = 0
 """The partition that orders the changes of the table."""
 REGISTER = "pauses"
 PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
-STAND_IN_NS = 2 * SECOND_NS
-"""How long a leader waits before it tells the members of a partition that has no leader."""
+ALONE_NS, UNANSWERED_NS = 2 * SECOND_NS, 5 * SECOND_NS
+"""How long local tasks wait for the latest table while no member is up, and at most."""
 
 
 class ReadPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.read"):
@@ -99,8 +109,25 @@ class _Member(Request):
         self.revision = 0
 
 
-class PauseReplication(Part):
-    """Changes, stores and spreads the table of pauses at one peer."""
+class _Doubt(msgspec.Struct):
+    """The wait of a peer whose table may be old.
+
+    Attributes:
+        unheard: The other peers that have not sent their tables since it began.
+        askers: Those that have, and are owed a confirmation.
+    """
+
+    since: int
+    unheard: set[bytes]
+    askers: dict[bytes, None]
+
+
+class PauseReplication(TimedPart):
+    """Changes, stores and spreads the table of pauses at one peer.
+
+    Attributes:
+        due: When to consider going on without the latest table.
+    """
 
     def __init__(self, context: LeaderContext, gate: Gate, followers: tuple[Part, ...]) -> None:
         self._me = context.me
@@ -114,6 +141,8 @@ class PauseReplication(Part):
         self._outbox = context.outbox
         self._members: dict[bytes, _Member] = {}
         self._resender: Resender[_Member] = Resender(context.leaders, context.outbox)
+        self._doubt: _Doubt | None = None
+        self.due = NEVER
 
     # An operator's requests.
 
@@ -125,6 +154,7 @@ class PauseReplication(Part):
         if isinstance(request, AwaitPauses):
             if self._pauses.table.revision < request.revision:
                 return None
+            self._collect_confirmations()
             have = [one.peer for one in self._members.values() if one.revision >= request.revision]
             return PausesSpread((self._me, *have))
         if isinstance(request, ChangePause | SetVersion) and request.revision == table.revision:
@@ -138,34 +168,52 @@ class PauseReplication(Part):
     # Spreading the table.
 
     def told(self, link: bytes, message: PausesTold, now: Now) -> None:
-        """Adopt a peer's table of pauses if it is newer, and answer with the revision held here."""
+        """Adopt a peer's table if it is newer, or else send it this one, and confirm the revision.
+
+        A peer that may have missed a change confirms nothing until it has caught up.
+        """
+        self._note(link, message.table.revision)
         self._adopt(message.table, now)
-        self._send(link, PausesStored(self._pauses.table.revision))
+        if message.table.revision < self._pauses.table.revision:
+            self._send(link, PausesTold(self._pauses.table))
+        if not self._pauses.may_be_old:
+            self._send(link, PausesStored(self._pauses.table.revision))
+        elif self._doubt is not None:
+            if len(self._doubt.askers) < MEMBERS_LIMIT:
+                self._doubt.askers[link] = None
+            self._doubt.unheard.discard(link)
+            if not self._doubt.unheard:
+                self._end_doubt()
 
     def stored(self, link: bytes, message: PausesStored) -> None:
-        """Note which revision of the table of pauses a member has stored."""
-        if (member := self._members.get(link)) is not None:
-            member.revision = max(member.revision, message.revision)
+        """Note which revision of the table a member has stored, and holds to be the latest."""
+        self._note(link, message.revision)
+        if message.revision <= self._pauses.table.revision:
+            self._end_doubt()
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Adopt a newly led partition's table of pauses if it is newer, or else store this one."""
         self._adopt(_table_of(self._partitions.by_number[partition]), now)
-        self._spread(now)
+        self._spread()
+        self._end_doubt()
 
-    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
-        """Tell the members that this leader now looks after, as another has come or gone."""
-        if self._leaders.asks_few and not self._catalogue.is_here(peer):
-            self._spread(now)
+    def neighbours_changed(self, change: NeighboursChanged) -> None:
+        """Send the table to new neighbours, which may have missed it or lost their disks."""
+        if self._doubt is not None or self._tells_neighbours:
+            self._send_soon(change.added)
 
     def member_up(self, member: MemberUp, now: Now) -> None:
-        """Send the table to a member, which may have missed it or lost its disk."""
+        """Forget what a member has stored, because it may have lost its disk."""
         self._drop(member.peer)
-        if self._pauses.table.revision:
-            self._send_soon(member.peer, self._leaders.every(), now)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
         """Stop sending the table of pauses to a member that is gone."""
         self._drop(member.peer)
+
+    def _note(self, peer: bytes, revision: int) -> None:
+        if revision and peer in self._catalogue.members:
+            member = self._members.setdefault(peer, _Member(peer))
+            member.revision = max(member.revision, revision)
 
     def _drop(self, peer: bytes) -> None:
         if (member := self._members.pop(peer, None)) is not None:
@@ -177,17 +225,57 @@ class PauseReplication(Part):
         self._outbox.send(peer, message)
         self._outbox.rests_on(mark)
 
-    def _send_soon(self, peer: bytes, leaders: list[bytes], now: Now) -> None:
-        if (wait_ns := self._wait_for(peer, leaders)) is not None:
-            member = self._members.setdefault(peer, _Member(peer))
-            self._resender.schedule(member, wait_ns and now.monotonic_ns + wait_ns)
+    def _send_soon(self, peers: Iterable[bytes]) -> None:
+        for peer in peers:
+            if peer in self._catalogue.members:
+                self._resender.schedule(self._members.setdefault(peer, _Member(peer)))
 
-    def _wait_for(self, peer: bytes, leaders: list[bytes]) -> int | None:
-        """Return how long to wait before telling a member, or None if another leader does that."""
-        if not self._leaders.asks_few or peer in leaders:
-            return 0
-        leader, stands_in = self._leaders.serving(peer)
-        return STAND_IN_NS * stands_in if leader == self._me else None
+    @property
+    def _tells_neighbours(self) -> bool:
+        """Whether this peer passes on its table. If all are neighbours, the leaders suffice."""
+        has_table = self._pauses.table.revision > 0
+        return has_table and (self._leaders.asks_few or bool(self._partitions.by_number))
+
+    def _collect_confirmations(self) -> None:
+        """Send the table to the other leaders, and to the members that this leader looks after."""
+        leaders, revision = self._leaders.every(), self._pauses.table.revision
+        for peer in self._catalogue.members:
+            known = self._members.get(peer)
+            is_asked = known is not None and (known.due or known.revision >= revision)
+            if not is_asked and (peer in leaders or self._leaders.serving(peer) == self._me):
+                self._send_soon((peer,))
+
+    # Catching up.
+
+    def await_start(self) -> None:
+        """Hold the local store's tasks until `catch_up` knows whom this peer could ask."""
+        self._pauses.may_be_old = True
+
+    def catch_up(self, others: Iterable[bytes], now: Now) -> None:
+        """Hold the local store's tasks, and ask for the table, as this peer has been out of touch.
+
+        `others` are the peers that may have changed it meanwhile.
+        """
+        askers = {} if self._doubt is None else self._doubt.askers
+        self._doubt = _Doubt(now.monotonic_ns, {*others} - {self._me}, askers)
+        self._pauses.may_be_old = True
+        self.due = now.monotonic_ns + ALONE_NS
+        if not self._doubt.unheard:
+            self._end_doubt()
+            return
+        self._send_soon(self._leaders.neighbours())
+        for number in list(self._partitions.by_number)[:1]:
+            self._partitions.confirm(number)
+            self._outbox.send_for(number, self._me, PausesStored(self._pauses.table.revision))
+
+    def _end_doubt(self) -> None:
+        if (doubt := self._doubt) is not None:
+            self._doubt, self.due = None, NEVER
+            self._gate.trust_pauses()
+            for peer in doubt.askers:
+                self._send(peer, PausesStored(self._pauses.table.revision))
+
+    # Applying the table.
 
     def apply(self, table: PauseTable, wall_ns: int = 0) -> None:
         """Put a table's pauses and current versions into effect at this peer.
@@ -204,18 +292,17 @@ class PauseReplication(Part):
             self._gate.recheck_all()
             for follower in self._followers:
                 follower.hosts_changed(now)
-            self._spread(now)
+            self._spread()
 
-    def _spread(self, now: Now) -> None:
+    def _spread(self) -> None:
         table = self._pauses.table
         if not table.revision:
             return
         for number, led in self._partitions.by_number.items():
             if _table_of(led).revision < table.revision:
                 self._partitions.change(number).set_register(REGISTER, encode(table))
-        leaders = self._leaders.every()
-        for peer in self._catalogue.members if self._partitions.by_number else ():
-            self._send_soon(peer, leaders, now)
+        if self._tells_neighbours:
+            self._send_soon(self._leaders.neighbours())
 
     def work_lists(self) -> WorkLists:
         """Return the tasks to check again, and the members that lack the table."""
@@ -223,17 +310,20 @@ class PauseReplication(Part):
 
     def deadline(self) -> int:
         """Return when waiting tasks have to be rechecked, or the table of pauses sent again."""
-        return 0 if self._gate.unchecked else self._resender.due
+        return 0 if self._gate.unchecked else min(self.due, self._resender.due)
 
     def wake(self, now: Now) -> None:
         """Recheck a batch of waiting tasks against the pauses, and send members a newer table."""
         if portion := self._gate.unchecked[: self._portion]:
             del self._gate.unchecked[: self._portion]
             self._gate.recheck([task for task in portion if not isinstance(task.window, Overflow)])
+        if self._doubt is not None and self.due <= now.monotonic_ns:
+            self.due = self._doubt.since + UNANSWERED_NS
+            if self.due <= now.monotonic_ns or not self._catalogue.members:
+                self._end_doubt()
         table = self._pauses.table
         for member in self._resender.due_requests(now.monotonic_ns):
-            is_behind = self._partitions.by_number and member.revision < table.revision
-            if is_behind and self._wait_for(member.peer, self._leaders.every()) is not None:
+            if self._doubt is not None or member.revision < table.revision:
                 self._send(member.peer, PausesTold(table))
                 self._resender.await_answer(member, now.monotonic_ns)
             else:

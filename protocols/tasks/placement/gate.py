@@ -81,6 +81,8 @@ class Gate:
         self._store = context.store
         self.pauses = Pauses(context.store)
         self.unchecked: list[Task] = []
+        self._terms = context.leaders.terms
+        self._awaiting_pauses: dict[Task, None] = {}
         self.is_stopping = False
         self.doomed: list[Task] = []
         self.lingering = Lingering(context.store, self.touch)
@@ -110,6 +112,7 @@ class Gate:
         is_checked = is_checked or is_voters_call(envelope)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
         is_checked = is_checked or bool(self.pauses.by_target and self.pauses.of(task))
+        is_checked = is_checked or (self.pauses.may_be_old and self.awaits_pauses(task))
         is_checked = is_checked or bool(self.space.exhausted and self.space.cause(task))
         if not (is_checked or self._local.holds_back(task) or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
@@ -137,6 +140,27 @@ class Gate:
             paused = [task for task in self.held if self.is_paused(task)]
             self.paused.remove(partition)
             self.touched |= {task: None for task in paused if not self.is_paused(task)}
+
+    def awaits_pauses(self, task: Task) -> bool:
+        """Return whether a task has to wait while this peer's table of pauses may be old.
+
+        Only local tasks do. An old leader cannot commit an attempt, and a new one has the table.
+        """
+        if is_local := task.partition not in self._terms:
+            self._awaiting_pauses[task] = None
+        return is_local
+
+    def trust_pauses(self) -> None:
+        """Go on with the tasks that have waited for the latest table of pauses."""
+        self.pauses.may_be_old = False
+        self.recheck(self._awaiting_pauses)
+        self._awaiting_pauses.clear()
+
+    def may_be_paused(self, task: Task) -> bool:
+        """Return whether a pause holds a task, or one that this peer has missed might."""
+        if self.pauses.may_be_old and self.awaits_pauses(task):
+            return True
+        return self.pauses.of(task) is not None
 
     def recheck_all(self) -> None:
         """Schedule all held tasks to be checked again, oldest first and in batches."""
@@ -216,7 +240,7 @@ class Gate:
             self.doomed.append(task)
             self._dirty[pool_of(task)] = None
             return False
-        if self.pauses.by_target and self.pauses.of(task) is not None:
+        if (self.pauses.by_target or self.pauses.may_be_old) and self.may_be_paused(task):
             self.take_back(task)
             return False
         if self.lingering.attempts and not task.lease and self.lingering.delays_undo_steps(task):

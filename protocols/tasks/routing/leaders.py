@@ -209,16 +209,22 @@ class Leaders(Part):
         known, keepers = {self._me, *self.every()}, self._keepers(now)
         return tuple([peer for peer in everybody if peer in known or peer in keepers])
 
-    def serving(self, member: bytes) -> tuple[bytes, bool]:
-        """Return the one leader that looks after a member, and whether it only stands in.
+    def neighbours(self) -> tuple[bytes, ...]:
+        """Return the live members with which this peer exchanges what all must know."""
+        if self._overlay.is_sparse:
+            return self._overlay.neighbours()
+        return tuple(self._catalogue.members)
+
+    def serving(self, member: bytes) -> bytes:
+        """Return the one leader that looks after a member, or no bytes if there is no leader.
 
         The members are shared out over the partitions by their ids. The next partition that has a
         leader stands in for one that has none.
         """
         for step in range(self.count):
             if leader := self.of((int.from_bytes(member) + step) % self.count, NEVER):
-                return leader, step > 0
-        return b"", False
+                return leader
+        return b""
 
     def why_unavailable(self, partition: int) -> str:
         """Return why a request for a partition got no answer, and what to try."""

@@ -47,6 +47,7 @@ class Pauses:
     Attributes:
         by_target: Its pauses. Hot paths test whether there are any before they call `of`.
         changed_wall: When this peer applied it, or 0 if it comes from the journal.
+        may_be_old: This peer has been out of touch, and has yet to learn if there is a newer table.
     """
 
     def __init__(self, store: ResidentTasks) -> None:
@@ -54,6 +55,7 @@ class Pauses:
         self.table = PauseTable()
         self.by_target: dict[Target, Pause] = {}
         self.changed_wall = 0
+        self.may_be_old = False
 
     def replace(self, table: PauseTable, wall_ns: int = 0) -> None:
         """Replace the table of pauses with `table`, which takes effect at once."""

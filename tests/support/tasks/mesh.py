@@ -37,6 +37,7 @@ from protocols.signals import (
     CapacityChanged,
     MemberDown,
     MemberUp,
+    NeighboursChanged,
     PeerBarred,
     RowsChanged,
     SlotsGranted,
@@ -729,6 +730,10 @@ class Mesh:
         effects = self.absorb(peer, peer.tasks.submit(command, self.clock()))
         if isinstance(command, MemberUp | MemberDown):
             self.command_partitions(peer, command)
+        if isinstance(command, MemberUp) and (
+            not self.forwards or command.peer in RingOverlay(peer.id, self.by_id.keys).neighbours()
+        ):
+            self.command(peer, NeighboursChanged((command.peer,)))
         return effects
 
     def command_partitions(self, peer: Peer, command: msgspec.Struct) -> None:

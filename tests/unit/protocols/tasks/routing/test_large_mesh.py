@@ -5,10 +5,12 @@ from collections import Counter
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import only
 from protocols.tasks.commands import AskLeader, RefusedJobEnded
-from protocols.tasks.messages import MovingJob, PausesStored, PausesTold, SpentLate, TasksWanted
-from protocols.tasks.operations.pause import HOME, ChangePause
+from protocols.tasks.messages import MovingJob, PausesTold, SpentLate, TasksWanted
+from protocols.tasks.operations.pause import HOME, AwaitPauses, ChangePause
 from protocols.tasks.pause_table import SKILL, Pause
+from protocols.tasks.records import PausesRecorded
 from protocols.wire import encode
+from tests.support.protocols.ring_overlay import RingOverlay
 from tests.support.tasks.founded_mesh import founded
 
 WORKERS = "pqrstuvwx"
@@ -30,24 +32,30 @@ def pause(made):
     made.send("p", AskLeader, HOME, encode(ChangePause(0, Pause(SKILL, "echo"), True)))
 
 
-def test_each_member_gets_a_pause_from_one_leader():
+def test_a_pause_travels_between_neighbours():
     made = large()
     pause(made)
     made.run(10 * SECOND_NS)
-    told = Counter(to for _, to in sent(made, PausesTold) if to in WORKERS)
-    assert told == dict.fromkeys(WORKERS, 1)
-    assert len({one for one, to in sent(made, PausesTold) if to in WORKERS}) == 3
+    assert {one.name for one in made.up() if has_pause(one)} == set(made.peers)
+    for one, to in sent(made, PausesTold):
+        assert made[to].id in RingOverlay(made[one].id, made.by_id.keys).neighbours()
 
 
-def test_the_members_of_a_silent_leader_get_a_pause_once_it_is_down():
+def has_pause(peer):
+    return any(isinstance(record, PausesRecorded) for record in peer.tasks.snapshot())
+
+
+def test_one_leader_collects_each_members_confirmation_for_an_operator():
     made = large()
-    made.drop = lambda one, to, message: one.name == "b" and isinstance(message, PausesTold)
     pause(made)
-    made.run(5 * SECOND_NS)
-    assert not {one for one, _ in sent(made, PausesStored)} >= set(WORKERS)
-    made.crash("b")
-    made.run(5 * SECOND_NS)
-    assert {one for one, _ in sent(made, PausesStored)} >= set(WORKERS)
+    made.run(SECOND_NS)
+    made.sent.clear()
+    for partition in range(3):
+        made.send("p", AskLeader, partition, encode(AwaitPauses(1)))
+    made.run(10 * SECOND_NS)
+    told = Counter(to for _, to in sent(made, PausesTold) if to in WORKERS)
+    assert set(told.values()) == {1}
+    assert len(told) >= len(WORKERS) - 6  # The leaders' neighbours have confirmed it already.
 
 
 def test_a_late_cost_goes_to_the_leaders_and_only_seldom_to_all():
