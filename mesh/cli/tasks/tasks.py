@@ -371,11 +371,19 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         skill = client.ask("skill", {"skill": name, "version": version})
     story["lots"] = _lots(home, story)
     story["target_ms"] = target_of(skill["input_schema"]) or None
-    events = MeshEvents(home, say)
+    events = MeshEvents(home, say, among=_peers_in(story))
     story.update(spent(events, story))
     if story.get("strategy") == "board":
         story["claims"] = _claims(events, story)
     _print_story(story, _lines_with_costs, as_json)
+
+
+def _peers_in(story: dict[str, Any]) -> set[str] | None:
+    """Return the peers that have a task's events, or None if its children may have run anywhere."""
+    if story["children"] or story.get("steps") or story.get("strategy") == "board":
+        return None
+    workers = [attempt["peer"] for attempt in story["history"]]
+    return {story["custodian"], story.get("accepted_by") or story["custodian"], *workers}
 
 
 def _lines_with_costs(story: dict[str, Any]) -> list[str]:

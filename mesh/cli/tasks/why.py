@@ -358,7 +358,7 @@ def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
 
     addresses = dict(sockets(folder))
     try:
-        found = find(MeshEvents(folder, say), ballot)
+        found = find(MeshEvents(folder, say, among=()), ballot)
     except NotFound:
         return {}
     stories = {}

@@ -34,6 +34,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.resender import Pace
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import Task
@@ -42,9 +43,11 @@ CACHE_BYTES = 64 * 1024 * 1024
 """The maximum size of a peer's cached results. The least recently used one is evicted first."""
 ENTRY_BYTES = 256
 AGAIN_NS = SECOND_NS // 2
-TRIES = 4
-"""A member is asked this many times. After that it is not waited for until it sends something."""
+PATIENCE_NS = 2 * SECOND_NS
+"""A member that is silent for this long is not waited for until it sends something."""
+ASKS = Pace(AGAIN_NS, PATIENCE_NS)
 LOOK_NS = 2 * SECOND_NS
+LOOKS = Pace(LOOK_NS, 4 * LOOK_NS)
 """How often a waiting peer asks whether the other peer is still computing the result."""
 ASKING, WAITING, LEADING = "asking", "waiting", "leading"
 PERSONAL = "*"
@@ -90,7 +93,7 @@ class _Flight:
     def __init__(self) -> None:
         self.state = WAITING
         self.tasks: dict[Task, Gate] = {}
-        self.round = self.tries = self.due = 0
+        self.round = self.asked_at = self.ask_pause = self.look_pause = self.due = 0
         self.unanswered: dict[bytes, None] = {}
         self.followers: dict[bytes, int] = {}
         """The peers that are waiting for this peer's result, with the rounds of their requests."""
@@ -200,8 +203,10 @@ class Cache(TimedPart):
             )  # fmt: skip
             self.put(message.key, cached, now)
         elif message.is_busy:
+            if flight.state == ASKING:
+                flight.look_pause = LOOKS.after(flight.look_pause)
             flight.state = WAITING
-            self._look_in(flight, now + LOOK_NS)
+            self._look_in(flight, now + (flight.look_pause or LOOK_NS))
             self._touch(task, flight.tasks[task])  # It gives up its place in its lane's window.
         else:
             flight.unanswered.pop(link, None)
@@ -225,7 +230,8 @@ class Cache(TimedPart):
 
     def _ask(self, key: bytes, flight: _Flight, now: int) -> None:
         self._rounds += 1
-        flight.state, flight.round, flight.tries = ASKING, self._rounds, 0
+        flight.state, flight.round = ASKING, self._rounds
+        flight.asked_at, flight.ask_pause = now, 0
         first = next(iter(flight.tasks))
         skill = first.pool.skill
         others = (
@@ -235,12 +241,14 @@ class Cache(TimedPart):
         self._send(key, flight, now)
 
     def _send(self, key: bytes, flight: _Flight, now: int) -> None:
-        flight.tries += 1
-        if flight.tries > TRIES:
+        gives_up_at = flight.asked_at + PATIENCE_NS
+        if now >= gives_up_at:
             self._silent |= flight.unanswered
         for peer in flight.unanswered:
             self._outbox.send(peer, CacheWanted(key, flight.round), prompt=True)
-        self._look_in(flight, now + AGAIN_NS)
+        flight.ask_pause = ASKS.after(flight.ask_pause)
+        again_at = now + flight.ask_pause
+        self._look_in(flight, min(again_at, gives_up_at) if now < gives_up_at else again_at)
         self._lead_if_free(flight, now)
 
     def _lead_if_free(self, flight: _Flight, now: int) -> None:
@@ -272,8 +280,11 @@ class Cache(TimedPart):
         self._silent.pop(member.peer, None)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
-        """Forget that a member did not answer cache requests, because the member has left."""
+        """Forget a member's silence, and soon ask again for what it may have been computing."""
         self._silent.pop(member.peer, None)
+        for flight in self._flights.values():
+            if flight.state == WAITING and member.peer in flight.unanswered:
+                self._look_in(flight, min(flight.due, now.monotonic_ns + AGAIN_NS))
 
     # Timers.
 

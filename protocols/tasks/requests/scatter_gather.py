@@ -7,8 +7,8 @@ have not. A partition also counts as missing in a round in which a member is sen
 redrive is asked for again only if all members have answered, and only for the tasks that it names
 and that none of them had. If an answer is missing, no refusal of a redrive is certain.
 
-In a large mesh, a list asks only the members that may keep tasks (`Leaders.knowing`). So does the
-search for one question, which goes on to all members if it finds nothing.
+In a large mesh, a list asks only the members that may keep tasks (`Leaders.knowing`). So do a
+redrive and the search for one question, which go on to all members for ids that they do not find.
 
 The peer repeats a read for up to 5 s while a partition is missing or tasks are on their way to it.
 """
@@ -70,7 +70,9 @@ from protocols.tasks.state.task import FINISHED, UNFINISHED
 from protocols.wire import NAME_LIMIT, encode
 
 AGAIN_NS = 500 * MILLISECOND_NS
-"""A member that has not answered is asked again after this time, except for a redrive."""
+"""A silent member is asked again after this time and then less often, except for a redrive."""
+ROUNDS = Pace(SOON_NS, SECOND_NS)
+"""The pauses between the rounds of a survey that misses a partition."""
 ELECTION_NS = 5 * SECOND_NS
 """How long after the loss of a leader its successor is waited for."""
 PAGES_NS = 10 * SECOND_NS
@@ -109,15 +111,14 @@ class _Survey(Request):
     def __init__(
         self, command: Command, message: AboutAll, absentees: Absentees, begun: int
     ) -> None:
-        super().__init__(ANY_PARTITION, Pace(AGAIN_NS, AGAIN_NS))
+        super().__init__(ANY_PARTITION, Pace(AGAIN_NS, 4 * AGAIN_NS))
         self.command = command
         self.message = message
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
         self.absentees = absentees
-        self.asks_all = isinstance(command, RedriveTasks) or (
-            isinstance(command, ListTasks) and command.asks_all
-        )
+        self.asks_all = isinstance(command, ListTasks) and command.asks_all
+        self.round_pause = 0
         self.has_asked_all = False
         self.covered: set[int] = set()
         self.importing: set[int] = set()
@@ -206,7 +207,7 @@ class Surveys(Part):
             survey.covered -= survey.importing
             survey.importing.clear()
             may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
-            is_missed = bool(_question_of(survey.command)) and not survey.has_asked_all
+            is_missed = not survey.has_asked_all and self._looks_further(survey)
             survey.asks_all |= is_missed
             if is_missed or self._has_next_redrive(survey):
                 survey.covered.clear()
@@ -220,9 +221,20 @@ class Surveys(Part):
                 self._renumber(survey)
                 survey.waiting = {}
                 self._resender.set_end(survey, NEVER)
-                self._resender.schedule(survey, now + SOON_NS)
+                survey.round_pause = ROUNDS.after(survey.round_pause)
+                self._resender.schedule(survey, now + survey.round_pause)
             return
         self._ask(survey, now)
+
+    def _looks_further(self, survey: _Survey) -> bool:
+        """Return whether an id has not been found, and narrow a redrive down to those ids."""
+        if not isinstance(survey.message, messages.RedriveWanted):
+            return bool(_question_of(survey.command))
+        rest = _rest_of(survey) if self._is_covered(survey) else None
+        if not (isinstance(rest, messages.RedriveWanted) and rest.tasks):
+            return False
+        survey.message = rest
+        return True
 
     def _ask(self, survey: _Survey, now: int) -> None:
         message = survey.message

@@ -55,6 +55,10 @@ class Pace(msgspec.Struct, frozen=True):
     leaderless_ns: int = 0
     grid_ns: int = SOON_NS
 
+    def after(self, pause_ns: int) -> int:
+        """Return the pause that follows this one, or the first one after 0."""
+        return min(2 * pause_ns, self.most_ns) or self.first_ns
+
 
 class Copy(Generic[R]):
     """One transmission of a request that its receiver has not answered yet."""
@@ -253,7 +257,7 @@ class Resender(Generic[R]):
     def await_answer(self, request: R, now: int) -> None:
         """Schedule the repetition of a request that is being sent."""
         pace = request.pace
-        request.pause = min(2 * request.pause, pace.most_ns) or pace.first_ns
+        request.pause = pace.after(request.pause)
         grid = min(pace.grid_ns, request.pause)
         request.overdue_at = (now + request.pause + grid // 2) // grid * grid
         self._set_due(request, request.overdue_at)

@@ -1,6 +1,7 @@
 """In a large mesh, a request asks few members, and still finds what any of them has."""
 
 import asyncio
+import contextlib
 from collections import defaultdict
 from collections.abc import AsyncIterator
 
@@ -119,3 +120,14 @@ def test_an_erasure_asks_and_tells_every_member(mesh, asked):
     handle.result()
     mesh.client.erase(handle.id)
     assert len(asked[messages.TasksWanted]) == len(asked[messages.TasksErased]) == PEERS
+
+
+def test_a_redrive_asks_every_member_only_for_an_id_that_is_not_found(mesh, asked):
+    client = mesh.connect(mesh.peers[-1])
+    handle = client.submit(double, n=1)
+    handle.result()
+    for task, is_asked_everywhere in ((handle.id, False), ("nothing", True)):
+        with contextlib.suppress(MeshError):
+            client.redrive(task)
+        assert asked[messages.RedriveWanted]
+        assert (len(asked[messages.RedriveWanted]) == PEERS) == is_asked_everywhere
