@@ -42,6 +42,13 @@ INTRODUCED: dict[str, int] = {
     "board.short-digest": 15,
     "board.bucket-sums": 15,
     "board.buckets": 15,
+    "board.digest:retired": 15,
+    "protocols.blackboard.messages.Frontier:retired": 15,
+    "protocols.blackboard.change_feed.Cursor:retired": 15,
+    "protocols.blackboard.log.version_vectors.Retired": 15,
+    "board.ask-retired": 15,
+    "board.retired": 15,
+    "board.floor-raised": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

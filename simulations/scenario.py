@@ -66,6 +66,7 @@ LIES = {
     "withholder": "that what others wrote is superseded by what is not",
     "overstater": "that it has, and has collected, what nobody ever wrote",
     "muffler": "for garbage collection, none of the signatures of others, or altered ones",
+    "breeder": "in chains of the blackboard that are retired, and false lists of such chains",
     "sinkhole": "none of the blackboard's writes that it should pass on, though it shows them",
     "tamperer": "altered writes in place of those that it should pass on, and false checksums",
     "eraser": "on the blackboard that it supersedes what it never saw",

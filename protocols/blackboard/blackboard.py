@@ -11,6 +11,7 @@ All of that is stored in `rows`, which `write_behind` moves to disk. The other p
 - `anti_entropy` fetches the ops that this peer lacks, `short_digests` finds them in a large mesh,
   and `repair` fixes the differences that version vectors cannot show.
 - `garbage_collection` drops the tombstones that every member has, as `proposals` show.
+- `retirement` keeps old chains out of vectors, and `retired_lists` fetches those that differ.
 - `change_feed` tells readers what has changed.
 - `receipts` make a write count once although it was tried at several peers, `resets` keep a deleted
   sum deleted, and `turns` keep an abandoned write from replacing a newer one.
@@ -23,6 +24,7 @@ See docs/design/blackboard.md.
 import itertools
 import random
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 
 import msgspec
 
@@ -48,6 +50,7 @@ from protocols.blackboard.messages import (
     AskHashes,
     AskOps,
     AskOwn,
+    AskRetired,
     AskSignatures,
     AskSketch,
     AskStatement,
@@ -58,11 +61,13 @@ from protocols.blackboard.messages import (
     Delta,
     DigestShown,
     ForkShown,
+    Frontier,
     FrontierShown,
     Hashes,
     Own,
     ProposalShown,
     Push,
+    RetiredShown,
     ShortDigest,
     SignaturesShown,
     Sketch,
@@ -82,6 +87,13 @@ from protocols.blackboard.sync.freshness import RESUMED, Freshness
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.proposals import Proposals
 from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.sync.retired_lists import (
+    ANSWER,
+    DIGEST,
+    STATEMENT,
+    Completion,
+    RetiredLists,
+)
 from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.sync.short_digests import ShortDigests
@@ -169,7 +181,7 @@ class Blackboard:
         self._clock = clock = SharedClock(members, overlay)
         self._writers = writers = Writers(keyring, credential, trust, members, outbox)
         self.replica = Replica(Rights(writers.roles_of))
-        self._store = store = Store(self.replica)
+        self._store = store = Store(self.replica, version, parameters.retire_above)
         self._policies = policies = Policies(self.replica, compile_schema, writers.own_roles)
         self._write_behind = WriteBehind(store, policies, disk, parameters)
         self.quota = quota = Quota(parameters, self.replica, self._write_behind)
@@ -184,8 +196,11 @@ class Blackboard:
         self._exchange = exchange = StatementExchange(
             keyring, store, roster, members, version, outbox
         )
+        self._lists = lists = RetiredLists(
+            parameters, rng, store.retirement, members, overlay, version, outbox
+        )
         self._proposals = Proposals(
-            keyring, parameters, rng, store, clock, members, roster.met, overlay, outbox
+            keyring, parameters, rng, store, clock, lists, members, roster.met, overlay, outbox
         )
         self._statements = Statements(
             keyring, parameters, rng, store, roster, members, overlay, outbox, exchange.of_members
@@ -354,6 +369,7 @@ class Blackboard:
         self._local_writes.member_down(peer)
         self.pushes.member_down(peer)
         self._anti_entropy.member_down(peer)
+        self._lists.member_down(peer)
         if has_left:
             self._roster.member_left(peer, self._exchange.vector_of(peer), now)
             self._exchange.forget_departed()
@@ -390,7 +406,7 @@ class Blackboard:
             case Stored():
                 self._local_writes.stored(message.generation, message.last)
             case BoardDigest():
-                self._take_digest(link, message, now)
+                self._take_digest(link, message, None, now)
             case ShortDigest():
                 self._take_short_digest(link, message, now)
             case BucketSums():
@@ -402,8 +418,11 @@ class Blackboard:
             case AskDigest():
                 self.freshness.answer(link, message, now)
             case DigestShown():
-                self.freshness.take_answer(link, message)
-                self._take_digest(link, message.digest, now)
+                self._take_digest(link, message.digest, message, now)
+            case AskRetired():
+                self._lists.answer(link, message)
+            case RetiredShown():
+                self._lists.take(link, message, now)
             case AskDelta():
                 self._anti_entropy.answer(link, message)
             case Delta():
@@ -446,8 +465,27 @@ class Blackboard:
         self._local_writes.avoid_used_numbers(now)
         return self._finish_input(now)
 
-    def _take_digest(self, link: bytes, digest: BoardDigest, now: Now) -> None:
+    def _take_digest(
+        self, link: bytes, digest: BoardDigest, answer: DigestShown | None, now: Now
+    ) -> None:
         self._clock.heard(link, digest.wall_ms, now)
+        is_busy = self._anti_entropy.is_asking(now.monotonic_ns) or self._repair.is_resetting
+        if is_busy and answer is None and not self._store.retirement.has_retired(digest.retired):
+            return  # This peer cannot pull from the member now, and a newcomer has much to compare.
+        then = partial(self._compare_digest, link, digest, answer)
+        self._lists.complete(link, DIGEST if answer is None else ANSWER, digest.retired, then, now)
+
+    def _compare_digest(
+        self,
+        link: bytes,
+        digest: BoardDigest,
+        answer: DigestShown | None,
+        retired: Completion,
+        now: Now,
+    ) -> None:
+        digest = retired.applied_to(digest)
+        if answer is not None:
+            self.freshness.take_answer(link, msgspec.structs.replace(answer, digest=digest))
         own = prefixes_of(digest.vector).get((self._me, self._local_writes.generation), 0)
         self._local_writes.covered(self._local_writes.generation, own)
         may_ask = self._repair.check_digest(link, digest, now)
@@ -457,9 +495,15 @@ class Blackboard:
         if self._exchange.is_in_use:
             if self._exchange.take(link, shown, now):
                 self._anti_entropy.compare_again(link, now)
-        elif (said := self._statements.take(link, shown, now)) is not None:
+        elif (said := self._statements.read(link, shown)) is not None:
+            then = partial(self._count_statement, said)
+            self._lists.complete(link, STATEMENT, said.retired, then, now)
+
+    def _count_statement(self, said: Frontier, retired: Completion, now: Now) -> None:
+        link, said = said.author, retired.applied_to(said)
+        if self._statements.count(said, now):
             # It may be the last one that a reset needs, so do not wait for the next digest.
-            digest = BoardDigest(said.vector, said.floor, said.live)
+            digest = BoardDigest(said.vector, said.floor, said.live, retired=said.retired)
             if self._repair.check_digest(link, digest, now) and self._repair.is_reset_to(link):
                 self._anti_entropy.take_digest(link, digest, now, may_ask=True)
 
@@ -789,6 +833,7 @@ class Blackboard:
         self._collector.check()
         self._roster.check()
         self._proposals.check()
+        self._lists.check()
         self._exchange.check()
         self._repair.check()
         self._local_writes.check()

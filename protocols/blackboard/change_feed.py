@@ -15,7 +15,13 @@ from operator import itemgetter
 
 import msgspec
 
-from protocols.blackboard.log.version_vectors import Chain, Vector, covers, prefixes_of, vector_of
+from protocols.blackboard.log.version_vectors import (
+    Chain,
+    RetiredChains,
+    Vector,
+    covers,
+    prefixes_of,
+)
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.garbage_collection import EXPIRED_FOR_MS
 from protocols.blackboard.values.crdts import Entry
@@ -49,6 +55,8 @@ class Cursor(msgspec.Struct, frozen=True, array_like=True):
     """The earliest expiry among the ops of `vector` that the reader has not been told of, or 0."""
     key: str = ""
     """A key that the reader may hold. An empty snapshot is sent as a deletion of this key."""
+    retired: RetiredChains = ()
+    """The chains that `vector` leaves out. A peer that knows other ops of them counts none."""
 
 
 POSITION_BYTES = 8
@@ -68,7 +76,8 @@ class ChangeFeed:
     def cursor(self) -> bytes:
         """Return a cursor that points just after this peer's latest change."""
         store = self._store
-        seen = Cursor(vector_of(store.chains.prefixes()), self._boot_id, 0, store.next_end_ms)
+        vector, retired = store.retirement.prefixes()
+        seen = Cursor(vector, self._boot_id, 0, store.next_end_ms, retired=retired)
         return _encoded(seen, store.replica.position)
 
     def changes(
@@ -88,7 +97,7 @@ class ChangeFeed:
         limit = min(limit, CHANGES_LIMIT)
         found: list[Change] = []
         after = stopped if here is seen else 0
-        vector = prefixes_of(here.vector) if here.began > after else {}
+        vector = self._prefixes_in(here) if here.began > after else {}
         last, size = after, 0
         for count, (key, position) in enumerate(self.changed_after(after, here.began, prefix)):
             if len(found) >= limit or size >= CHANGES_BYTES or 0 < keys <= count:
@@ -127,11 +136,15 @@ class ChangeFeed:
         else:
             # Half of the delay before an expired op is collected is a margin for clock skew.
             may_miss_end = store.floor and 0 < seen.ends_ms <= store.wall_ms - EXPIRED_FOR_MS // 2
-            if covers(prefixes_of(seen.vector), store.floor) and not may_miss_end:
-                return Cursor(
-                    seen.vector, self._boot_id, store.replica.position, seen.ends_ms
+            if covers(self._prefixes_in(seen), store.floor) and not may_miss_end:
+                began = store.replica.position
+                return msgspec.structs.replace(
+                    seen, place=self._boot_id, began=began, key=""
                 ), False
         return Cursor((), self._boot_id, store.replica.position), True
+
+    def _prefixes_in(self, seen: Cursor) -> dict[Chain, int]:
+        return prefixes_of((*seen.vector, *self._store.retirement.recognised(seen.retired)))
 
     def changed_after(self, after: int, began: int, prefix: Prefix) -> Iterable[tuple[str, int]]:
         """Return (key, position) of the keys changed after `after`, including removed keys.

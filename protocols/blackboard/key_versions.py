@@ -15,7 +15,6 @@ from protocols.blackboard.log.version_vectors import (
     INTERVALS_LIMIT,
     Chain,
     Reach,
-    Vector,
     covers,
     decode_vector,
     vector_of,
@@ -49,7 +48,8 @@ NEW_CAUSES_LIMIT = 16
 If none is found, that reaction's count of hops keeps rising, which at worst ends in a dead letter.
 """
 
-_vector = msgspec.msgpack.Decoder(Vector)
+_vector = msgspec.msgpack.Decoder(tuple[Reach, ...])
+"""Decodes the `ops` of an extent. After a restore they list every chain that has a live op."""
 
 
 class KeyVersions:

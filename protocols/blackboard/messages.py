@@ -10,7 +10,7 @@ from protocols.blackboard.log.segments import (
     SequenceField,
     SignedHeader,
 )
-from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Vector
+from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, ListName, RetiredChains, Vector
 from protocols.blackboard.parameters import DELTA_PARTS_LIMIT, MEMBERS_LIMIT, OMISSIONS_LIMIT
 from protocols.credentials import CHAIN_LIMIT
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
@@ -28,6 +28,8 @@ SIGNER_PREFIX_BYTES = 4
 DIFFERENCES_LIMIT = 32
 """The most chains in which a member's vector may differ from a proposed one that it signs."""
 SIGNATURES_PER_MESSAGE_LIMIT = 128
+LISTS_PER_MESSAGE_LIMIT = 256
+LIST_BYTES_LIMIT = 256 * 1024
 
 LiveField = Annotated[bytes, msgspec.Meta(max_length=LIVE_DIGEST_BYTES)]
 SaltField = Annotated[bytes, msgspec.Meta(min_length=SALT_BYTES, max_length=SALT_BYTES)]
@@ -121,6 +123,8 @@ class BoardDigest(Message, frozen=True, array_like=True, tag="board.digest"):
     """The same checksum of the puts that expire from the span `ending_from` on (`expiries`)."""
     roles: LiveField = b""
     """A checksum of the roles of the writers in `vector` (`writers`)."""
+    retired: RetiredChains = ()
+    """The chains that `vector` and `floor` leave out."""
 
 
 class ShortDigest(Message, frozen=True, array_like=True, tag="board.short-digest"):
@@ -134,6 +138,8 @@ class ShortDigest(Message, frozen=True, array_like=True, tag="board.short-digest
     wall_ms: CountField
     is_reply_wanted: bool = False
     """Whether the sender wants the receiver's own `ShortDigest`, for its clock."""
+    retired: ListName = b""
+    """A checksum of the sender's retired chains, which `BucketsShown` leaves out."""
 
 
 class BucketSums(Message, frozen=True, array_like=True, tag="board.bucket-sums"):
@@ -152,6 +158,21 @@ class BucketsShown(Message, frozen=True, array_like=True, tag="board.buckets"):
     vector: Vector
     floor: Vector
     is_reply_wanted: bool
+
+
+class AskRetired(Message, frozen=True, array_like=True, tag="board.ask-retired"):
+    """Asks a member for lists of retired chains that its vector has named (`retired_lists`)."""
+
+    names: Annotated[tuple[ListName, ...], msgspec.Meta(max_length=LISTS_PER_MESSAGE_LIMIT)]
+
+
+class RetiredShown(Message, frozen=True, array_like=True, tag="board.retired"):
+    """Answers `AskRetired` with some of the encoded lists. The asker asks again for the rest."""
+
+    lists: Annotated[
+        tuple[Annotated[bytes, msgspec.Meta(max_length=LIST_BYTES_LIMIT)], ...],
+        msgspec.Meta(max_length=LISTS_PER_MESSAGE_LIMIT),
+    ]
 
 
 class AskDigest(Message, frozen=True, array_like=True, tag="board.ask-digest"):
@@ -233,6 +254,7 @@ class Frontier(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier
     floor: Vector
     live: LiveField
     """The checksum of live ops, as in `BoardDigest`, at this version vector."""
+    retired: RetiredChains = ()
 
 
 class FrontierShown(Message, frozen=True, array_like=True, tag="board.frontier-shown"):
@@ -253,6 +275,7 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True, tag="board.proposal
     number: CountField
     """Higher than that of any proposal that the author knew, and at least its time in ms."""
     vector: Vector
+    retired: RetiredChains = ()
 
 
 class ProposalShown(Message, frozen=True, array_like=True, tag="board.proposal-shown"):
@@ -339,5 +362,5 @@ KINDS = (
     WritersShown, AskWriters, Push, Stored, AskOwn, Own, BoardDigest, AskDelta, Delta, ForkShown,
     FrontierShown, AskSketch, Sketch, AskHashes, Hashes, AskOps, AskDigest, DigestShown,
     AskStatement, ProposalShown, SignaturesShown, AskSignatures,
-    AskBatches, ShortDigest, BucketSums, BucketsShown,
+    AskBatches, ShortDigest, BucketSums, BucketsShown, AskRetired, RetiredShown,
 )  # fmt: skip

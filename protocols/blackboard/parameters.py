@@ -22,8 +22,13 @@ EVENT_KEYS_LIMIT = 1024
 """The most keys in one `EntriesChanged`. If more have changed, the event is marked as partial."""
 FORKS_LIMIT = 256
 """The most forked writers whose evidence is kept."""
-GENERATIONS_LIMIT = 1024
+GENERATIONS_LIMIT = 8192
 """The most generations of one writer. Ops of further generations are not accepted."""
+UNRETIRED_GENERATIONS_LIMIT = 1024
+"""The same limit in mesh version 14, which retires no chains."""
+KEPT_CHAINS_LIMIT = 65_536
+"""The most chains of all writers, including the retired ones."""
+RETIRE_ABOVE = 256
 WRITERS_BEGUN_LIMIT = 3072
 """The most peers that begin to write, so that their credentials fit beside those of the members."""
 COLLECTED_LIMIT = 256
@@ -61,6 +66,8 @@ class BoardParameters(msgspec.Struct, frozen=True):
     """A member that is absent for longer no longer delays collection, and is reset on return."""
     reunion_ns: int = 60 * SECOND_NS
     """How long a peer that was alone counts all remembered peers in the quorum for a reset."""
+    retire_above: int = RETIRE_ABOVE
+    """Chains are retired once more than this many have been followed by a later generation."""
     total_bytes: int = BOARD_QUOTA
     """The quota for the live ops of all writers. A local write that would exceed it is refused."""
     write_bytes: int = 2 * 1024 * 1024

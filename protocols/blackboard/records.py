@@ -86,6 +86,12 @@ class FloorKept(msgspec.Struct, frozen=True, array_like=True, tag="board.floor")
     floor: tuple[Reach, ...]
 
 
+class FloorRaised(msgspec.Struct, frozen=True, array_like=True, tag="board.floor-raised"):
+    """Records the floor of only some chains, since a whole one would list the retired chains."""
+
+    floor: tuple[Reach, ...]
+
+
 class OpsDropped(msgspec.Struct, frozen=True, array_like=True, tag="board.dropped"):
     """Records that garbage collection or a reset has removed these ops."""
 
@@ -146,10 +152,13 @@ class StoreHolds(msgspec.Struct, frozen=True, array_like=True, tag="board.store-
     number: int
 
 
-OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, FloorKept, OpsDropped))
+OF_STORE = frozenset(
+    (SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, FloorKept, FloorRaised, OpsDropped)
+)
 """The records that a write to the store makes redundant. The others stay in the journal."""
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
     OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,
     StoreHolds, GenerationInEpoch, MemberStopped, RecipientsKept, MemberAbsent, ProposalSigned,
+    FloorRaised,
 )  # fmt: skip

@@ -12,10 +12,11 @@ Invariants:
         back or set aside.
     board-live-digest: The checksum of live ops is the sum of the hashes of the puts that never
         expire.
+    board-chain-rows-current: A chain's row has its state, unless the chain is marked as unsaved.
 """
 
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -23,8 +24,9 @@ from msgspec.structs import replace
 from protocols.blackboard.expiries import SPAN_BITS, Expiries, ExpiryState, end_row, number_of, plus
 from protocols.blackboard.log.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
 from protocols.blackboard.log.chains import Chains, ChainState
-from protocols.blackboard.log.kept_segments import DOT_BYTES, drop_ops, read_op
+from protocols.blackboard.log.kept_segments import CHAIN_BYTES, DOT_BYTES, drop_ops, read_op
 from protocols.blackboard.log.ops import EncodedOp, Op, decode_ops, decode_stored
+from protocols.blackboard.log.retirement import Retirement
 from protocols.blackboard.log.segments import (
     Segment,
     SegmentPart,
@@ -34,10 +36,11 @@ from protocols.blackboard.log.segments import (
     read_part,
 )
 from protocols.blackboard.log.version_vectors import Chain, covers, prefixes_of, vector_of
-from protocols.blackboard.parameters import OMISSIONS_LIMIT
+from protocols.blackboard.parameters import OMISSIONS_LIMIT, RETIRE_ABOVE
 from protocols.blackboard.records import (
     ChainKept,
     FloorKept,
+    FloorRaised,
     GivenUp,
     HeadSeen,
     OpsDropped,
@@ -47,21 +50,25 @@ from protocols.blackboard.records import (
 from protocols.blackboard.removed_keys import Removal, RemovedKeys
 from protocols.blackboard.storage.cells import cell_name
 from protocols.blackboard.storage.rows import Rows
-from protocols.blackboard.storage.tables import ENDS, HELD, LEAVES, SET_ASIDE, TOMBSTONES
+from protocols.blackboard.storage.tables import CHAINS, ENDS, HELD, LEAVES, SET_ASIDE, TOMBSTONES
 from protocols.blackboard.values.key_state import name_for
 from protocols.blackboard.values.replica import Replica, Totals, is_coordination
 from protocols.errors import Malformed
+from protocols.versions import OLDEST_VERSION, ActiveVersion
 from protocols.wire import encode
 
 DotKey = tuple[bytes, int, int]
 _NONE: tuple[int, DotKey | None] = (0, None)
+_decode_chain = msgspec.msgpack.Decoder(tuple[ChainKept, int, int]).decode
+"""Decodes a row of `CHAINS`: the chain's record, its `KeptSegments.last` and its floor."""
 
 
 class Summary(msgspec.Struct, array_like=True):
     """The state that a `Store` keeps in memory, in the form in which it is saved with its rows.
 
     Attributes:
-        chains: The chains in the order of their numbers, each with its `KeptSegments.last`.
+        chains: The chains in the order of their numbers, each with its `KeptSegments.last`. Once
+            chains are retired, this and the floor are empty, and each chain has a row instead.
         masks: See `Policies.masks`.
     """
 
@@ -80,15 +87,24 @@ class Summary(msgspec.Struct, array_like=True):
 class Store:
     """Applies ops in causal order, and keeps the replica consistent with their signed segments."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        version: ActiveVersion | None = None,
+        retire_above: int = RETIRE_ABOVE,
+    ) -> None:
+        """Without a `version`, it stores only what every mesh version can read."""
         self.replica = replica
         self._rows = replica.rows
-        self.chains = Chains(replica.rows)
+        self.chains = Chains(replica.rows, version or ActiveVersion(OLDEST_VERSION))
         self.held = HeldOps()
         self.gaps = Gaps(self.chains)
         self._sum = 0
-        self.floor: dict[Chain, int] = {}
+        self._floor: dict[Chain, int] = {}
+        self.floor: Mapping[Chain, int] = self._floor
         """The highest sequence number in each chain that garbage collection has removed."""
+        self.retirement = Retirement(self.chains, self.floor, retire_above)
+        self._has_chain_rows = False
         self.collectable = 0
         """The number of live ops that are tombstones or expire, and so will be collected."""
         self._expiries = Expiries(replica.rows)
@@ -194,7 +210,7 @@ class Store:
 
     def id_of(self, op: Op, encoded: bytes) -> bytes:
         """Return the id under which an op is stored: its chain's number, its own, and its hash."""
-        return self.chains.make(op.chain).kept.id_of(op.sequence, op_hash(encoded))
+        return self.chains.states[op.chain].kept.id_of(op.sequence, op_hash(encoded))
 
     def _apply_one(self, op: Op, encoded: bytes, op_id: bytes) -> list[bytes]:
         """Apply an op to the replica, and return the ids of the ops to prune from segments."""
@@ -222,6 +238,7 @@ class Store:
             chain = (writer, generation)
             if sequence >= self._superseders.get(chain, _NONE)[0]:
                 self._superseders[chain] = (sequence, op.dot)
+                self.chains.unsaved[chain] = None
                 self._omissions.reached(chain)
         return dead
 
@@ -339,6 +356,7 @@ class Store:
         """
         for span in lost:
             self.gaps.give_up(*span)
+            self.chains.unsaved[span[0]] = None
         for chain, first, last in lost:
             self._release(chain, first, last)
 
@@ -360,6 +378,28 @@ class Store:
         for chain in self._omissions.clear():
             state = self.chains.make(chain)
             state.told = state.known
+
+    # The floor.
+
+    def raise_floor(self, collected: Mapping[Chain, int]) -> FloorKept | FloorRaised:
+        """Raise the floor to at least these numbers, and return the record to journal."""
+        self._raise_floor(collected)
+        if self.retirement.is_in_use:
+            return FloorRaised(vector_of({it: self._floor.get(it, 0) for it in collected}))
+        return FloorKept(vector_of(self._floor))
+
+    def _raise_floor(self, collected: Mapping[Chain, int]) -> None:
+        for chain, last in collected.items():
+            if last > self._floor.get(chain, 0):
+                self._floor[chain] = last
+                self.chains.changed[chain] = self.chains.unsaved[chain] = None
+
+    def _set_floor(self, floor: dict[Chain, int]) -> None:
+        for chain in self._floor | floor:
+            if self._floor.get(chain) != floor.get(chain):
+                self.chains.changed[chain] = self.chains.unsaved[chain] = None
+        self._floor.clear()
+        self._floor |= floor
 
     # Questions.
 
@@ -431,20 +471,44 @@ class Store:
     # Disk.
 
     def summary(self, masks: dict[str, list[bytes]]) -> Summary:
-        """Return the in-memory state that `load` needs. Encode it before the store next changes."""
-        lasts = [state.kept.last for state in self.chains.states.values()]
+        """Return the in-memory state that `load` needs. Encode it before the store next changes.
+
+        It may change rows, which must be written with the summary.
+        """
+        states, chains, floor = self.chains.states, [], FloorKept(())
+        self._has_chain_rows |= self.retirement.is_in_use
+        if self._has_chain_rows:
+            for chain in filter(states.__contains__, self.chains.unsaved):
+                self._rows.put(*self._chain_row(chain))
+            self.chains.unsaved.clear()
+        else:
+            chains = [(self._chain_record(it), state.kept.last) for it, state in states.items()]
+            floor = FloorKept(vector_of(self.floor))
         return Summary(
-            list(zip(self._chain_records(), lasts, strict=True)), FloorKept(vector_of(self.floor)),
-            self.replica.totals, self._expiries.state, self.live_digest(), self.live_ops,
-            self.collectable, self.set_aside, self.bytes_by, masks,
+            chains, floor, self.replica.totals, self._expiries.state, self.live_digest(),
+            self.live_ops, self.collectable, self.set_aside, self.bytes_by, masks,
         )  # fmt: skip
+
+    def _chain_row(self, chain: Chain) -> tuple[bytes, bytes]:
+        kept = self.chains.states[chain].kept
+        row = (self._chain_record(chain), kept.last, self.floor.get(chain, 0))
+        return CHAINS + kept.id_of(0)[:CHAIN_BYTES], encode(row)
 
     def load(self, summary: Summary) -> None:
         """Resume from stored rows and their summary. The writers' roles must already be loaded."""
-        for record, last in summary.chains:
+        chains, floor = list(summary.chains), prefixes_of(summary.floor.floor)
+        for _, row in () if chains else self._rows.under(CHAINS):
+            record, last, collected = _decode_chain(row)
+            chains.append((record, last))
+            if collected:
+                floor[record.writer, record.generation] = collected
+        for record, last in chains:
             self.chains.make((record.writer, record.generation)).kept.last = last
             self._restore_chain(record)
-        self.floor = prefixes_of(summary.floor.floor)
+        self._set_floor(floor)
+        if len(chains) > len(summary.chains):
+            self._has_chain_rows = True
+            self.chains.unsaved.clear()
         self.replica.load(summary.totals)
         self._expiries.state, self._sum = summary.expiries, number_of(summary.live)
         self.live_ops, self.collectable = summary.live_ops, summary.collectable
@@ -463,21 +527,14 @@ class Store:
         floor = [FloorKept(vector_of(self.floor))] if self.floor else []
         segments = (SegmentKept(segment.part()) for segment in self.chains.segments(rows))
         # Chains come first, so that on a replay only the ops that are held now are held again.
-        return itertools.chain(floor, list(self._chain_records()), segments)
+        return itertools.chain(floor, list(map(self._chain_record, self.chains.states)), segments)
 
-    def _chain_records(self) -> Iterator[ChainKept]:
-        for (writer, generation), state in self.chains.states.items():
-            reach, by = self.reach((writer, generation))
-            yield ChainKept(
-                writer,
-                generation,
-                state.known.prefix,
-                tuple(state.known.beyond),
-                state.head,
-                reach,
-                by,
-                self.gaps.given_up((writer, generation)),
-            )
+    def _chain_record(self, chain: Chain) -> ChainKept:
+        state = self.chains.states[chain]
+        return ChainKept(
+            *chain, state.known.prefix, tuple(state.known.beyond), state.head, *self.reach(chain),
+            self.gaps.given_up(chain),
+        )  # fmt: skip
 
     def is_past(self, record: msgspec.Struct) -> bool:
         """Return whether a record is outdated, so that replaying it could revive dropped ops."""
@@ -514,7 +571,9 @@ class Store:
             case ChainKept():
                 self._restore_chain(record)
             case FloorKept():
-                self.floor = prefixes_of(record.floor)
+                self._set_floor(prefixes_of(record.floor))
+            case FloorRaised():
+                self._raise_floor(prefixes_of(record.floor))
             case OpsDropped():
                 self.drop(record.ops)
 
@@ -552,12 +611,16 @@ class Store:
         """
         known = self.chains.prefixes()
         floor = {chain: min(last, known.get(chain, 0)) for chain, last in self.floor.items()}
-        self.floor = {chain: last for chain, last in floor.items() if last}
+        self._set_floor({chain: last for chain, last in floor.items() if last})
 
     def check(self) -> None:
         """Assert the invariants listed in the module docstring."""
         self.replica.check_order()
         self.chains.check()
+        self.retirement.check()
+        for chain in self.chains.states.keys() - self.chains.unsaved.keys():
+            key, row = self._chain_row(chain)
+            assert self._rows.get(key) == row, "board-chain-rows-current"
         self.gaps.check()
         self.held.check({c: state.told for c, state in self.chains.states.items()})
         live = {self.id_of(op, encoded): op for op, encoded in self.replica.live()}

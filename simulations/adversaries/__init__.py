@@ -3,6 +3,7 @@
 from simulations.adversaries.bidders import Defaulter, Underbidder, Unrevealed
 from simulations.adversaries.board import (
     BoardFlooder,
+    Breeder,
     Dropper,
     Eraser,
     Forger,
@@ -70,6 +71,7 @@ ADVERSARIES: dict[str, type[Adversary]] = {
     "withholder": Withholder,
     "overstater": Dropper,
     "muffler": Muffler,
+    "breeder": Breeder,
     "sinkhole": Sinkhole,
     "tamperer": Tamperer,
     "eraser": Eraser,

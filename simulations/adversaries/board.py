@@ -5,6 +5,7 @@ import random
 import msgspec
 
 from protocols.blackboard.log.ops import Op, decode_op
+from protocols.blackboard.log.retirement import name_of
 from protocols.blackboard.log.segments import (
     NO_HEADER,
     SegmentPart,
@@ -12,7 +13,7 @@ from protocols.blackboard.log.segments import (
     header_hash,
     write_segment,
 )
-from protocols.blackboard.log.version_vectors import Reach
+from protocols.blackboard.log.version_vectors import Reach, Retired
 from protocols.blackboard.messages import (
     BoardDigest,
     Delta,
@@ -24,6 +25,7 @@ from protocols.blackboard.messages import (
     Proposal,
     ProposalShown,
     Push,
+    RetiredShown,
     SignaturesShown,
 )
 from protocols.blackboard.sync.proposals import PROPOSAL_DOMAIN
@@ -405,6 +407,35 @@ class Dropper(Adversary):
         for other in world.honest:
             world.inject(peer, other.peer, (encode(digest), encode(shown), encode(proposal)))
         world.coverage["a liar states what is not"] += 1
+
+
+class Breeder(Adversary):
+    """Keeps writing in old generations, with gaps, and names lists of chains that nobody has."""
+
+    generations = 12
+
+    def __init__(self) -> None:
+        self._next: dict[int, tuple[int, bytes]] = {}
+
+    def act(self, world: World, peer: SimulatedPeer) -> None:
+        """Shows one peer an op of an old generation, and one peer a false list."""
+        rng = world.faults_rng
+        generation = rng.randint(1, self.generations)
+        number, previous = self._next.get(generation, (1, NO_HEADER))
+        key = f"default/bred/{generation}/{number}"
+        op = Op(peer.peer, generation, number, key, "register", b"", "put", encode(1), (), 1)
+        segment = write_segment(peer.keyring, generation, number, previous, [encode(op)])
+        self._next[generation] = number + 1, header_hash(segment.signed)
+        if rng.random() < 0.8 and not world.is_at_peace:
+            world.inject(peer, rng.choice(world.honest).peer, (encode(Push((segment.part(),))),))
+            world.coverage["a liar writes in a retired chain"] += 1
+        writer = rng.choice(world.peers).peer
+        false = encode((writer, [(generation, 1 << 40, ())]))
+        retired = Retired(writer, 1 << 62, name_of(false), rng.choice((b"", name_of(false))))
+        lies = [BoardDigest((), (), bytes(16), True, retired=(retired,)), RetiredShown((false,))]
+        world.inject(
+            peer, rng.choice(world.honest).peer, tuple(map(encode, lies[: 1 + number % 2]))
+        )
 
 
 class Muffler(Adversary):

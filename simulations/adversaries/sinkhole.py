@@ -37,7 +37,7 @@ class Sinkhole(Adversary):
                     else:
                         world.coverage["a liar keeps back the ops that it has shown"] += 1
                 case DigestShown(number, digest):
-                    empty = msgspec.structs.replace(digest, vector=(), floor=())
+                    empty = msgspec.structs.replace(digest, vector=(), floor=(), retired=())
                     leaving.append(encode(DigestShown(number, empty, is_current=True)))
                 case ForkShown():
                     pass

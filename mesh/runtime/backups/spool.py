@@ -82,10 +82,11 @@ class Spool:
         routes = [route for each in self._led if (route := core.partitions.route(each))]
         self._routes = {route.partition: route for route in routes}
         roll, board = core.log.electorate, core.board.digest()
+        state = (board.vector, board.floor, board.live, board.ending, *board.retired)
         self.captured = Captured(
             [(route.partition, route.generation.number) for route in routes],
             (roll.epoch if roll else 0, core.log.height),
-            hashlib.sha256(encode((board.vector, board.floor, board.live, board.ending))).digest(),
+            hashlib.sha256(encode(state)).digest(),
             core.version.number,
         )
         with contextlib.ExitStack() as opened:

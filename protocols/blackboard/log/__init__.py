@@ -9,4 +9,5 @@ Read the files in this order:
 5. `kept_segments` stores a chain's segments as rows.
 6. `causal_delivery` holds an op back until its causal context has arrived.
 7. `partial_groups` finds an atomic group of edits that is only partly applied.
+8. `retirement` keeps a writer's earlier chains out of version vectors.
 """

@@ -8,9 +8,12 @@ An honest writer signs only one header for each sequence number, and each header
 of the previous one. So two headers of one chain prove a *fork* (equivocation) if their ranges
 overlap, or if they are adjacent and the later one lacks the hash of the earlier one.
 
-The number of chains is limited. A writer begins none in the last eighth of a limit, which is left
-for chains that it has not heard of, such as those that others begin at the same time. A peer that
-has no room for a chain nevertheless says that its copy is stale (`refused_writes`).
+The number of chains is limited, and far more so in a mesh whose version cannot retire them
+(`retirement`), since each of its vectors lists them all.
+
+A writer begins no chain in the last eighth of a limit, which is left for chains that it has not
+heard of, such as those that others begin at the same time. A peer that has no room for a chain
+nevertheless says that its copy is stale (`refused_writes`).
 
 Invariants:
     board-one-segment-per-number: The stored segments of a chain do not overlap, unless its writer
@@ -19,7 +22,7 @@ Invariants:
 """
 
 import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from protocols.blackboard.log.kept_segments import (
     CHAIN_BYTES,
@@ -35,10 +38,17 @@ from protocols.blackboard.log.segments import (
     decode_header,
     header_hash,
 )
-from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet
-from protocols.blackboard.parameters import GENERATIONS_LIMIT, WRITERS_BEGUN_LIMIT
+from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet, Reach
+from protocols.blackboard.parameters import (
+    GENERATIONS_LIMIT,
+    KEPT_CHAINS_LIMIT,
+    MEMBERS_LIMIT,
+    UNRETIRED_GENERATIONS_LIMIT,
+    WRITERS_BEGUN_LIMIT,
+)
 from protocols.blackboard.storage.rows import Rows
 from protocols.errors import Malformed
+from protocols.versions import ActiveVersion
 
 
 def usable(limit: int) -> int:
@@ -127,61 +137,87 @@ def is_linked(header: Header) -> bool:
 class Chains:
     """The state of every chain that this peer has heard of, for all writers."""
 
-    def __init__(self, rows: Rows) -> None:
+    def __init__(self, rows: Rows, version: ActiveVersion) -> None:
         self._rows = rows
+        self._version = version
         self._numbered: list[Chain] = []
         """Rows refer to a chain by its index in this list, which has the order of `states`."""
         self.states: dict[Chain, ChainState] = {}
         self.generations: dict[bytes, int] = {}
         """How many chains each writer has."""
+        self._known: dict[Chain, IntervalSet] = {}
+        self.changed: dict[Chain, None] = {}
+        """The chains that may have changed since `Retirement` looked."""
+        self.unsaved: dict[Chain, None] = {}
+        """The chains that may have changed since their rows were written, or that have none."""
 
     def get(self, chain: Chain) -> ChainState | None:
         """Return the state of a chain, or None if this peer has not heard of the chain."""
         return self.states.get(chain)
 
     def make(self, chain: Chain) -> ChainState:
-        """Return the state of a chain, and create an empty state first if there is none."""
+        """Return the state of a chain in order to change it. Create it first if there is none."""
+        self.changed[chain] = self.unsaved[chain] = None
         state = self.states.get(chain)
         if state is None:
             state = self.states[chain] = ChainState(KeptSegments(self._rows, len(self._numbered)))
             self._numbered.append(chain)
+            self._known[chain] = state.known
             self.generations[chain[0]] = self.generations.get(chain[0], 0) + 1
         return state
 
+    @property
+    def may_retire(self) -> bool:
+        """Whether the mesh's version allows chains to be retired."""
+        return self._version.allows("board.digest:retired")
+
+    def _limits(self) -> tuple[int, int]:
+        """Return the most chains of one writer, and of all."""
+        if self.may_retire:
+            return GENERATIONS_LIMIT, KEPT_CHAINS_LIMIT
+        return UNRETIRED_GENERATIONS_LIMIT, CHAINS_LIMIT
+
     def has_room_for(self, writer: bytes) -> bool:
         """Return whether the limits on chains allow one more generation of this writer."""
-        return (
-            len(self.states) < CHAINS_LIMIT and self.generations.get(writer, 0) < GENERATIONS_LIMIT
-        )
+        (of_one, of_all), own = self._limits(), self.generations.get(writer, 0)
+        # A writer's latest chain is never retired, so the writers must fit a vector.
+        is_listed = own > 0 or len(self.generations) < MEMBERS_LIMIT or not self.may_retire
+        return len(self.states) < of_all and own < of_one and is_listed
 
     def reason_against_new(self, writer: bytes) -> str:
         """Return which limit forbids a writer to begin another chain, and what to do, or ""."""
-        own = self.generations.get(writer, 0)
-        if own >= usable(GENERATIONS_LIMIT):
+        (of_one, of_all), own = self._limits(), self.generations.get(writer, 0)
+        upgrade = "" if self.may_retire else "run `mesh upgrade finalize`, which raises it, or "
+        if own >= usable(of_one):
             return (
                 "this peer cannot write to the blackboard, because it has reached the limit of "
-                f"{usable(GENERATIONS_LIMIT):,} generations of writes, which restarts of its host "
-                "use up: write at another peer, and replace this one with a new peer"
+                f"{usable(of_one):,} generations of writes, which restarts of its host use up: "
+                f"{upgrade}write at another peer, and replace this one with a new peer"
             )
-        if len(self.states) >= usable(CHAINS_LIMIT):
-            limit = f"{usable(CHAINS_LIMIT):,} generations of writes of all peers"
+        if len(self.states) >= usable(of_all):
+            limit = f"{usable(of_all):,} generations of writes of all peers"
         elif not own and len(self.generations) >= WRITERS_BEGUN_LIMIT:
-            limit = f"{WRITERS_BEGUN_LIMIT:,} peers that have ever written"
+            limit, upgrade = f"{WRITERS_BEGUN_LIMIT:,} peers that have ever written", ""
         else:
             return ""
         return (
             "this peer cannot begin to write to the blackboard, which has reached the limit of "
-            f"{limit}: write at a peer that has written since it started, or restore a backup, "
-            "which keeps only the generations that have live entries"
+            f"{limit}: {upgrade}write at a peer that has written since it started, or restore a "
+            "backup, which keeps only the generations that have live entries"
         )
 
-    def known(self) -> dict[Chain, IntervalSet]:
+    def known(self) -> Mapping[Chain, IntervalSet]:
         """Return, for each chain, the sequence numbers that are applied or superseded here."""
-        return {chain: state.known for chain, state in self.states.items()}
+        return self._known
 
     def prefixes(self) -> dict[Chain, int]:
         """Return, for each chain, the sequence number up to which this peer knows every op."""
-        return {chain: state.known.prefix for chain, state in self.states.items()}
+        return {chain: known.prefix for chain, known in self._known.items()}
+
+    def covers(self, vector: Iterable[Reach]) -> bool:
+        """Return whether this peer knows every op within the prefixes of a vector."""
+        none = IntervalSet()
+        return all(each.prefix <= self._known.get(each.chain, none).prefix for each in vector)
 
     def knows(self, writer: bytes, generation: int, sequence: int) -> bool:
         """Return whether this peer has applied the op with this dot, or one that supersedes it."""

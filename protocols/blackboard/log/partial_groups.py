@@ -20,6 +20,8 @@ def partial_group(chains: Chains) -> Group | None:
     """Return one group of edits that this replica has applied only in part, or None."""
     left = GAPS_LIMIT
     for chain, state in chains.states.items():
+        if state.known.prefix >= state.head_last:
+            continue
         if state.known.is_full:
             return chain, state.known.prefix + 1
         for first, last in state.known.missing(1, state.head_last):

@@ -25,7 +25,8 @@ Chain = tuple[bytes, int]
 """A writer, and one of its generations."""
 
 CHAINS_LIMIT = 8192
-"""The most chains in one version vector, counting all writers."""
+"""The most chains that one version vector lists. It may name more as `Retired`."""
+LIST_NAME_BYTES = 20
 INTERVALS_LIMIT = 256
 """The most intervals beyond a chain's prefix that a version vector lists.
 
@@ -54,6 +55,25 @@ class Reach(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Vector = Annotated[tuple[Reach, ...], msgspec.Meta(max_length=CHAINS_LIMIT)]
 
 _decoder = msgspec.msgpack.Decoder(Vector)
+
+ListName = Annotated[bytes, msgspec.Meta(max_length=LIST_NAME_BYTES)]
+
+
+class Retired(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Stands for a writer's chains before a generation, which a vector leaves out (`retirement`).
+
+    Attributes:
+        known, floor: The hashes of the lists of their entries and of their floors. An empty list
+            has no hash.
+    """
+
+    writer: PeerIdField
+    before: GenerationField
+    known: ListName
+    floor: ListName = b""
+
+
+RetiredChains = Annotated[tuple[Retired, ...], msgspec.Meta(max_length=CHAINS_LIMIT)]
 
 
 def vector_of(prefixes: Mapping[Chain, int]) -> tuple[Reach, ...]:

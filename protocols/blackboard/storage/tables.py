@@ -7,6 +7,8 @@ segment's last op, and the hash of its header. Numbers are big-endian, so that t
 
 SUMMARY = b"!"
 """A single row with the state that the blackboard keeps in memory (`store.Summary`)."""
+CHAINS = b"g"
+"""Maps a chain's number to its state, once the summary would have to list retired chains."""
 KEYS = b"k"
 """Maps a key to the number of its live ops and the position of its last change."""
 PUTS, DELETES = b"c", b"d"

@@ -8,4 +8,5 @@ Read the files in this order:
 4. `catch_up` makes one reader wait for a version vector, and `freshness` makes all readers wait
    while the whole replica is behind.
 5. `shared_clock` gives the time by which ops are stamped and expire.
+6. `retired_lists` fetches the retired chains in which a member's vector differs.
 """

@@ -30,13 +30,11 @@ from protocols.blackboard.expiries import SPAN_BITS
 from protocols.blackboard.log.chains import ChainState
 from protocols.blackboard.log.segments import SegmentPart, SignedHeader
 from protocols.blackboard.log.version_vectors import (
-    CHAINS_LIMIT,
     Chain,
     IntervalSet,
     Reach,
     lacks,
     reaches_of,
-    vector_of,
 )
 from protocols.blackboard.messages import AskDelta, BoardDigest, Delta, Described, Dot, Omitted
 from protocols.blackboard.parameters import (
@@ -59,10 +57,12 @@ from protocols.outbox import Outbox
 
 JITTER_PERCENT = 20
 REPEAT_NS = 400 * MILLISECOND_NS
-LEFT_OUT_LIMIT = 65_536
+LEFT_OUT_LIMIT = 131_072
 """The most omitted ranges that one reset marks as known. If there are more, another follows."""
 HEADS_LIMIT = 64
 """The most chains that a session requests only because held ops wait for their headers."""
+PAGE_CHAINS = 2048
+"""A session asks for at most so many chains in a second, whose headers this peer can verify."""
 LEAST_BYTES_PER_SECOND = 256 * 1024
 """A member that sends at least this fast may send a whole blackboard in one session."""
 SLOW_PIECE_NS = 60 * SECOND_NS
@@ -126,9 +126,13 @@ class Session(msgspec.Struct):
     """When it began, or last brought a new op."""
     left_out: list[tuple[Chain, int, int]] = []
     """During a reset, the omitted ranges that are trusted to be superseded or collected."""
+    later: list[Chain] = []
+    """The chains to request after those in `have`."""
+    writers: int = -1
+    """How many writers had credentials here when a piece last lacked one."""
     received: int = 0
     resumes_at: Instant | None = None
-    """When to request again a piece that the disk had no room for."""
+    """When to request the next chains, or again a piece that could not be stored yet."""
     asked_at: Instant = 0
     repeat_ns: int = REPEAT_NS
     """While a reader waits, a request is repeated after this time, which then doubles."""
@@ -180,16 +184,17 @@ class AntiEntropy:
     def digest(self, is_reply_wanted: bool, now: Now) -> BoardDigest:
         """Return this peer's digest: its version vector, floor, checksums of live ops and time."""
         store, span = self._store, self.span_at(now)
-        vector = reaches_of(store.chains.known())
+        vector, floor, retired = store.retirement.listing()
         return BoardDigest(
             vector,
-            vector_of(store.floor),
+            floor,
             store.live_digest(),
             is_reply_wanted,
             now.wall_ns // MILLISECOND_NS,
             span,
             store.ending_digest(span),
             self._writers.checksum(each.writer for each in vector),
+            retired,
         )
 
     def span_at(self, now: Now) -> int:
@@ -276,11 +281,13 @@ class AntiEntropy:
             self._begin_session(link, more, now.monotonic_ns, is_partial=False)
         elif link in self._unsynced and not is_behind:
             self._synced(link)
-        told = reaches_of(mine)
+        retirement = self._store.retirement
+        told = reaches_of(retirement.listed(mine))
+        has_retired = retirement.has_retired(digest.retired)
         theirs = {each.chain: IntervalSet.of(each) for each in digest.vector}
-        if digest.is_reply_wanted and any(lacks(theirs, each) for each in told):
+        if digest.is_reply_wanted and (not has_retired or any(lacks(theirs, it) for it in told)):
             self._outbox.send(link, self.digest(is_reply_wanted=False, now=now))
-        if digest.vector != told:
+        if digest.vector != told or not has_retired:
             self.compare_soon(now.monotonic_ns)
         elif digest.roles == self._writers.checksum(writers := [each.writer for each in told]):
             self._writers.roles_agree(link)
@@ -329,23 +336,34 @@ class AntiEntropy:
             return
         self._number += 1
         # A held op may wait only for the header of a chain, so ask for such chains too.
-        chains, waits = dict.fromkeys(each.chain for each in more), self._store.held.chains
-        room = min(len(waits), HEADS_LIMIT, CHAINS_LIMIT - len(chains))
-        have = {}
-        for chain in (*chains, *self._rng.sample(waits, room)):
-            state = self._store.chains.get(chain)
-            have[chain] = IntervalSet() if state is None else state.known.copy()
+        chains, waits = list(dict.fromkeys(each.chain for each in more)), self._store.held.chains
+        if len(chains) > PAGE_CHAINS:
+            chains.sort(key=lambda chain: chain[1])  # Ops mostly depend on earlier generations.
+        awaited = self._rng.sample(waits, min(len(waits), HEADS_LIMIT))
         self._session = Session(
             link,
             self._number,
-            have,
+            self._known_of([*chains[:PAGE_CHAINS], *awaited]),
             now + self._parameters.want_timeout_ns,
             now + self._parameters.session_ns,
             is_first=link in self._unsynced and not is_partial,
             is_partial=is_partial,
             useful_at=now,
+            later=chains[PAGE_CHAINS:],
         )
         self._ask_next(self._session, now)
+
+    def _known_of(self, chains: list[Chain]) -> dict[Chain, IntervalSet]:
+        known = self._store.chains.known()
+        return {chain: known[chain].copy() if chain in known else IntervalSet() for chain in chains}
+
+    def _turn_page(self, session: Session, now: Instant) -> None:
+        """Go on to the next chains after a pause. A reset needs all of them in one session."""
+        session.have = self._known_of(session.later[:PAGE_CHAINS])
+        del session.later[:PAGE_CHAINS]
+        self._number = session.number = self._number + 1
+        session.latest += 2 * SECOND_NS
+        session.resumes_at, session.ends = now + SECOND_NS, self._session_deadline(session, now)
 
     def _ask_next(self, session: Session, now: Instant) -> None:
         session.asked_at, session.resumes_at = now, None
@@ -380,7 +398,7 @@ class AntiEntropy:
         if self._store.applied + len(self._store.held) > before:
             session.useful_at = now.monotonic_ns
         self._remote_writes.take_heads(link, delta.heads, now.monotonic_ns)
-        if self._remote_writes.lacked_room:
+        if self._remote_writes.lacked_room or (is_trusted and self._awaits_writers(session)):
             session.resumes_at = now.monotonic_ns + REPEAT_NS
             session.ends = self._session_deadline(session, now.monotonic_ns)
             return None
@@ -409,11 +427,24 @@ class AntiEntropy:
             session.ends = self._session_deadline(session, now.monotonic_ns)
             self._ask_next(session, now.monotonic_ns)
             return None
+        if session.later:
+            self._turn_page(session, now.monotonic_ns)
+            return None
         self._session = None
         self._turns.answered(link)
         if session.is_first and link in self._unsynced:
             self._synced(link)
         return session
+
+    def _awaits_writers(self, session: Session) -> bool:
+        """Return whether the last piece lacked credentials, and asking for those still helps.
+
+        A reset that went on without them would need another, with new statements of f + 1 members.
+        """
+        if not self._remote_writes.lacked_writers:
+            return False
+        before, session.writers = session.writers, len(self._writers.known)
+        return session.writers != before
 
     def _session_deadline(self, session: Session, now: Instant) -> Instant:
         """Return when a session will time out unless another piece arrives.

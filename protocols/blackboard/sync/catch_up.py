@@ -11,10 +11,17 @@ up and tries again would mistake its old copy for the current one.
 """
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from msgspec.structs import astuple, replace
 
-from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, vector_of
+from protocols.blackboard.log.version_vectors import (
+    CHAINS_LIMIT,
+    Chain,
+    IntervalSet,
+    Reach,
+    vector_of,
+)
 from protocols.blackboard.store import DotKey, Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.freshness import Freshness
@@ -83,12 +90,15 @@ class CatchUp:
         room = min(size // REACH_BYTES, PASSED_CHAINS_LIMIT)
         if room < 1:
             return b""
-        prefixes = self._store.chains.prefixes()
+        known = self._store.chains.known()
+        prefixes = {it: spans.prefix for it, spans in self._store.retirement.listed(known).items()}
+        if len(prefixes) < len(known):  # An op of a retired chain may just have turned up.
+            prefixes |= {chain: known[chain].prefix for chain in self._advanced(room)}
         missed = self._missed(inherited)[: room - 1] if inherited else []
         room -= len(missed)
         if len(prefixes) > room:
             current, members = dict(sorted(prefixes)), self._anti_entropy.members
-            order = {chain: at for at, chain in enumerate(self._short_digests.tree.chains())}
+            order = {chain: at for at, chain in enumerate(reversed(self._advanced(CHAINS_LIMIT)))}
 
             def rank(chain: Chain) -> tuple[bool, bool, int]:
                 writer, generation = chain
@@ -103,6 +113,10 @@ class CatchUp:
             prefixes = {chain: prefixes[chain] for chain in kept}
         rows = [astuple(each)[:-1] for each in missed]  # These expire by when they were missed.
         return encode([*vector_of(prefixes), *rows]) if prefixes or inherited else b""
+
+    def _advanced(self, count: int) -> list[Chain]:
+        """Return the chains that have advanced last, the latest first."""
+        return list(islice(reversed(self._short_digests.tree.chains()), count))
 
     def missed(self, vector: bytes) -> bytes:
         """Return the part of a vector that this copy lacks, marked so that no peer waits again."""
@@ -129,7 +143,7 @@ class CatchUp:
         It covers two because one may have just ended.
         """
         states = self._store.chains.states
-        own = sorted(chain for chain in states if chain[0] == self._me)[-2:]
+        own = [(self._me, it) for it in self._store.retirement.generations_of(self._me)[-2:]]
         return encode([(*it, states[it].known.prefix) for it in own if states[it].known.prefix])
 
     @staticmethod

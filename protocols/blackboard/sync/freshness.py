@@ -85,6 +85,8 @@ FEW_OPS = 256
 
 On a slow line, repeating a larger request would hold up a long transfer.
 """
+FEW_RANGES = 1024
+"""A target with more ranges is counted only when its round is looked at, not after each input."""
 ROUNDS_LIMIT = 4
 """The most rounds in one wait, so that a peer with a flapping link still answers its readers."""
 
@@ -365,7 +367,8 @@ class Freshness:
         if self._round is not None and not self._is_unaware(now):
             if self._round.target is None:
                 self._choose_target(self._round, now)
-            if self._round.target is not None:
+            target, is_due = self._round.target, self._round.look_at <= now.monotonic_ns
+            if target is not None and (is_due or len(target) <= FEW_RANGES):
                 self._check_progress(self._round, now)
         if self._refused.reason and self._round is None:
             self._new_round(now.monotonic_ns)

@@ -21,9 +21,9 @@ import msgspec
 from protocols.blackboard.log.kept_segments import CHAIN_BYTES
 from protocols.blackboard.log.merkle import HASH_BYTES
 from protocols.blackboard.log.ops import Op, OrderedOp, decode_stored
-from protocols.blackboard.log.version_vectors import Chain, covers, least, prefixes_of, vector_of
+from protocols.blackboard.log.version_vectors import Chain, covers, least, prefixes_of
 from protocols.blackboard.parameters import COLLECT_PAUSE_NS, COLLECTED_LIMIT, BoardParameters
-from protocols.blackboard.records import FloorKept, OpsDropped
+from protocols.blackboard.records import OpsDropped
 from protocols.blackboard.storage.rows import end_of
 from protocols.blackboard.storage.tables import ENDS, TOMBSTONES
 from protocols.blackboard.store import Store
@@ -81,11 +81,8 @@ class GarbageCollector:
 
     def adopt_floor(self, agreed: dict[Chain, int]) -> None:
         """After a reset, raise this peer's floor to what the agreeing members have collected."""
-        known, floor = self._store.chains.prefixes(), self._store.floor
-        for chain, last in agreed.items():
-            if min(last, known.get(chain, 0)) > floor.get(chain, 0):
-                floor[chain] = min(last, known[chain])
-        self._outbox.persist(FloorKept(vector_of(floor)))
+        known = self._store.chains.prefixes()
+        self._outbox.persist(self._store.raise_floor(least([agreed, known])))
 
     # Causal stability.
 
@@ -106,7 +103,7 @@ class GarbageCollector:
         if peers is None:
             return 0
         frontier, written, passed_ms = self._stable(peers)
-        floor, mine = store.floor, store.chains.prefixes()
+        floor, mine = dict[Chain, int](), store.chains.prefixes()
         gone, is_needed = [], self._needed_receipts(len(peers), now)
         sums: list[Op] = []
         # If this peer has all that the signers had written, no late put of theirs is on its way.
@@ -142,7 +139,7 @@ class GarbageCollector:
         if gone:
             store.drop(tuple(gone))
             self._outbox.persist(OpsDropped(tuple(gone)))
-            self._outbox.persist(FloorKept(vector_of(floor)))
+            self._outbox.persist(store.raise_floor(floor))
         for op in sums:
             self._review_resets(op, now)
         return len(gone)

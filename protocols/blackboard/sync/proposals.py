@@ -31,11 +31,12 @@ Invariants:
 import hashlib
 import random
 from collections.abc import Collection, Iterable
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
-from protocols.blackboard.log.version_vectors import Chain, prefixes_of, vector_of
+from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
     DIFFERENCES_LIMIT,
     PROPOSAL_ID_BYTES,
@@ -50,6 +51,7 @@ from protocols.blackboard.messages import (
 from protocols.blackboard.parameters import MEMBERS_LIMIT, BoardParameters
 from protocols.blackboard.records import ProposalSigned
 from protocols.blackboard.store import Store
+from protocols.blackboard.sync.retired_lists import PROPOSAL, Completion, RetiredLists
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.errors import Malformed
 from protocols.identity import Keyring
@@ -103,10 +105,12 @@ def signed_bytes(
 class _Adopted:
     """A proposal that this peer has adopted, and the verified signatures for it."""
 
-    def __init__(self, said: Proposal, shown: ProposalShown, at: Instant) -> None:
+    def __init__(
+        self, said: Proposal, shown: ProposalShown, retired: Completion, at: Instant
+    ) -> None:
         self.number = said.number
         self.id = proposal_id(shown.body)
-        self.vector = prefixes_of(said.vector)
+        self.vector = prefixes_of((*said.vector, *retired.vector))
         self.shown = shown
         self.at = self.heard_at = at
         self.signatures: dict[bytes, Signature] = {}
@@ -139,6 +143,7 @@ class Proposals:
         rng: random.Random,
         store: Store,
         clock: SharedClock,
+        lists: RetiredLists,
         members: Collection[bytes],
         met: Collection[bytes],
         overlay: Overlay,
@@ -152,6 +157,7 @@ class Proposals:
         self._rng = rng
         self._store = store
         self._clock = clock
+        self._lists = lists
         self._members = members
         self._met = met
         self._overlay = overlay
@@ -208,17 +214,18 @@ class Proposals:
     def propose(self, now: Now) -> None:
         """Send the neighbours this peer's version vector as a new proposal."""
         number = max(self._wall_ms(now), self._order(now)[0] + 1)
-        said = Proposal(self._me, number, vector_of(self._store.chains.prefixes()))
+        said = Proposal(self._me, number, *self._store.retirement.prefixes())
         body = encode(said)
         shown = ProposalShown(body, self._keyring.sign(PROPOSAL_DOMAIN, body))
-        self._adopt(said, shown, now.monotonic_ns)
+        self._lists.complete(
+            self._me, PROPOSAL, said.retired, partial(self._adopt, said, shown), now
+        )
         for peer in self._overlay.neighbours():
             self._outbox.send(peer, shown)
 
     def take_proposal(self, link: bytes, shown: ProposalShown, now: Now) -> None:
         """Verify, adopt and forward a proposal, if it is newer than the one that this peer has."""
-        at, cost_ns = now.monotonic_ns, self._period_ns // 2
-        if link not in self._members or self._paid_until - at >= ADOPTED_LIMIT * cost_ns:
+        if link not in self._members or not self._may_adopt(now):
             return
         try:
             said = decode_as(_decoder, shown.body, "a proposal")
@@ -234,8 +241,19 @@ class Proposals:
         if not self._keyring.verify(PROPOSAL_DOMAIN, said.author, shown.body, shown.signature):
             self._outbox.blame(link, "a proposal with a wrong signature")
             return
-        self._paid_until = max(self._paid_until, at) + cost_ns
-        self._adopt(said, shown, at)
+        then = partial(self._adopt_and_forward, link, said, shown)
+        self._lists.complete(link, PROPOSAL, said.retired, then, now)
+
+    def _may_adopt(self, now: Now) -> bool:
+        return self._paid_until - now.monotonic_ns < ADOPTED_LIMIT * (self._period_ns // 2)
+
+    def _adopt_and_forward(
+        self, link: bytes, said: Proposal, shown: ProposalShown, retired: Completion, now: Now
+    ) -> None:
+        if (said.number, proposal_id(shown.body)) <= self._order(now) or not self._may_adopt(now):
+            return  # Another one has come while this one waited for its retired chains.
+        self._paid_until = max(self._paid_until, now.monotonic_ns) + self._period_ns // 2
+        self._adopt(said, shown, retired, now)
         for peer in self._overlay.branches() if self._overlay.forwards else ():
             if peer not in (link, said.author):
                 self._outbox.send(peer, shown)
@@ -250,8 +268,9 @@ class Proposals:
             return 0, b""
         return newest.number, newest.id
 
-    def _adopt(self, said: Proposal, shown: ProposalShown, at: Instant) -> None:
-        last, self._newest = self._newest, _Adopted(said, shown, at)
+    def _adopt(self, said: Proposal, shown: ProposalShown, retired: Completion, now: Now) -> None:
+        at, self._lists.of_proposal = now.monotonic_ns, retired.lists
+        last, self._newest = self._newest, _Adopted(said, shown, retired, at)
         if last is not None:
             if last.is_complete:
                 self._complete = last

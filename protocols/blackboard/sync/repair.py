@@ -33,13 +33,7 @@ import msgspec
 
 from protocols.blackboard.events import PeerReset
 from protocols.blackboard.log.kept_segments import DOT_BYTES
-from protocols.blackboard.log.version_vectors import (
-    Chain,
-    covers,
-    is_all_told,
-    prefixes_of,
-    reaches_of,
-)
+from protocols.blackboard.log.version_vectors import Chain, is_all_told
 from protocols.blackboard.messages import (
     HASHES_BYTES_LIMIT,
     AskHashes,
@@ -221,16 +215,14 @@ class Repair:
             return False
         if not self._anti_entropy.is_asking(now.monotonic_ns):
             self._resetting = None  # It was interrupted.
-        mine = self._store.chains.prefixes()
-        if not covers(mine, prefixes_of(digest.floor)):
+        if not self._store.chains.covers(digest.floor):
             return self._begin_reset(link, now)
-        live = self._store.live_digest()
-        spans = self._store.chains.known()
-        known = reaches_of(spans)
-        if digest.vector != known or not self._turns.has(link, now.monotonic_ns):
+        live, retirement = self._store.live_digest(), self._store.retirement
+        is_level = retirement.has_vector(digest.vector, digest.retired)
+        if not is_level or not self._turns.has(link, now.monotonic_ns):
             return True
         differs = bool(digest.live and live) and digest.live != live
-        if differs and is_all_told(spans):
+        if differs and is_all_told(self._store.chains.known()) and retirement.is_all_told:
             self._compare_or_reset(link, digest.live, now)
         elif differs or self._expiring_differ(digest):
             # One peer may just know more than its vector can list, or differ only in expiring ops.

@@ -20,11 +20,12 @@ Deviations from Plumtree: the messages carry checksums instead of ids, so their 
 with the rate of writes. A repair does not change the tree, so a liar cannot attract its branches.
 
 Whole digests are sent only when `repair` has to see one: if a member has collected ops that this
-peer lacks, or has the same version vector but other live ops or roles.
+peer lacks, knows other ops of retired chains, or has the same version vector but other live ops or
+roles.
 """
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from protocols.blackboard.log.version_vectors import (
     Chain,
@@ -103,6 +104,7 @@ class ShortDigests:
         return ShortDigest(
             self.tree.group_sums(), store.live_digest(), span, store.ending_digest(span),
             self._checksum_of_roles(), now.wall_ns // MILLISECOND_NS, is_reply_wanted,
+            store.retirement.checksum(),
         )  # fmt: skip
 
     def _checksum_of_roles(self) -> bytes:
@@ -150,6 +152,8 @@ class ShortDigests:
         if link not in self._members:
             return groups
         self._clock.heard(link, digest.wall_ms, now)
+        if digest.retired != self._store.retirement.checksum():
+            self._send_whole(link, now)
         if digest.is_reply_wanted:
             self._outbox.send(link, self._digest(now))
         elif groups:
@@ -176,10 +180,11 @@ class ShortDigests:
             for at in differing(self.tree.bucket_sums(group), theirs)
         )
         if buckets and link in self._members:
-            self._show(link, buckets, self.tree.known_in(buckets), is_reply_wanted=True)
+            known = self._store.retirement.listed(self.tree.known_in(buckets))
+            self._show(link, buckets, known, is_reply_wanted=True)
 
     def _show(
-        self, link: bytes, buckets: bytes, known: dict[Chain, IntervalSet], is_reply_wanted: bool
+        self, link: bytes, buckets: bytes, known: Mapping[Chain, IntervalSet], is_reply_wanted: bool
     ) -> None:
         floor = vector_of({chain: self._store.floor.get(chain, 0) for chain in known})
         self._outbox.send(link, BucketsShown(buckets, reaches_of(known), floor, is_reply_wanted))
@@ -205,7 +210,8 @@ class ShortDigests:
                 self.due = min(self._next_at, self._check_at)
         if shown.is_reply_wanted:
             theirs = {each.chain: IntervalSet.of(each) for each in vector}
-            if ahead := {it.chain: mine[it.chain] for it in reaches_of(mine) if lacks(theirs, it)}:
+            told = reaches_of(self._store.retirement.listed(mine))
+            if ahead := {it.chain: mine[it.chain] for it in told if lacks(theirs, it)}:
                 self._show(link, bytes(buckets), ahead, is_reply_wanted=False)
 
     def _send_whole(self, link: bytes, now: Now) -> None:

@@ -24,7 +24,6 @@ from protocols.blackboard.log.version_vectors import (
     least,
     prefixes_of,
     reaches_of,
-    vector_of,
 )
 from protocols.blackboard.messages import AskStatement, Frontier, FrontierShown
 from protocols.blackboard.parameters import BoardParameters
@@ -50,8 +49,8 @@ _decoder = msgspec.msgpack.Decoder(Frontier)
 
 def sign_statement(keyring: Keyring, store: Store, number: int) -> tuple[Frontier, FrontierShown]:
     """Return this peer's statement of what it has now, and the message that carries it."""
-    known, floor = reaches_of(store.chains.known()), vector_of(store.floor)
-    said = Frontier(keyring.peer, number, known, floor, store.live_digest())
+    known, floor, retired = store.retirement.listing()
+    said = Frontier(keyring.peer, number, known, floor, store.live_digest(), retired)
     body = encode(said)
     return said, FrontierShown(body, keyring.sign(FRONTIER_DOMAIN, body))
 
@@ -168,6 +167,13 @@ class _Inquiry(msgspec.Struct):
     """Those that were asked since the last repetition, and have not answered."""
     answered: dict[bytes, None] = {}
 
+    def awaits(self, peer: bytes) -> bool:
+        return peer in self.asked and (peer in self.pending or peer not in self.answered)
+
+    def note_answer(self, peer: bytes) -> None:
+        self.pending.pop(peer, None)
+        self.answered[peer] = None
+
 
 class Statements:
     """Asks members for their statements when this peer may need a reset, and answers others."""
@@ -276,24 +282,27 @@ class Statements:
         count = min(2, len(unasked), inquiry.needed + SPARE - expected)
         self._ask(inquiry, self._rng.sample(unasked, max(0, count)))
 
-    def take(self, link: bytes, shown: FrontierShown, now: Now) -> Frontier | None:
-        """Count a statement that this peer has asked for, and return it if it supports a reset."""
-        inquiry = self._inquiry
-        if inquiry is None or link not in inquiry.asked:
+    def read(self, link: bytes, shown: FrontierShown) -> Frontier | None:
+        """Return a statement if this peer has asked for it, and it is valid."""
+        if (inquiry := self._inquiry) is None or not inquiry.awaits(link):
             return None
-        if link in inquiry.answered and link not in inquiry.pending:
-            return None
-        inquiry.pending.pop(link, None)
-        inquiry.answered[link] = None
-        said = read_statement(self._keyring, link, shown, self._outbox)
-        is_new = link not in inquiry.tally.supporters()
-        if said is None or not inquiry.tally.add(said):
-            return None
+        if (said := read_statement(self._keyring, link, shown, self._outbox)) is None:
+            inquiry.note_answer(link)
+        return said
+
+    def count(self, said: Frontier, now: Now) -> bool:
+        """Count a statement that lists its retired chains. Return whether it supports a reset."""
+        if (inquiry := self._inquiry) is None or not inquiry.awaits(said.author):
+            return False
+        inquiry.note_answer(said.author)
+        is_new = said.author not in inquiry.tally.supporters()
+        if not inquiry.tally.add(said):
+            return False
         if is_new:
             inquiry.supported_at = now.monotonic_ns
             if sum(1 for _ in inquiry.tally.supporters()) < inquiry.needed:
                 self._ask_further(inquiry)
-        return said
+        return True
 
     def answer(self, link: bytes, now: Now) -> None:
         """Answer `AskStatement` with a new statement."""

@@ -10,7 +10,7 @@ Invariants:
 
 import hashlib
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Reversible
 
 from protocols.blackboard.log.version_vectors import Chain, IntervalSet
 from protocols.blackboard.messages import FANOUT, SUM_BYTES
@@ -61,7 +61,7 @@ class VectorTree:
             self._groups[bucket // FANOUT] = (self._groups[bucket // FANOUT] + change) % _MODULUS
         advanced.clear()
 
-    def chains(self) -> Iterable[Chain]:
+    def chains(self) -> Reversible[Chain]:
         """Return the chains of the version vector, in the order in which they last advanced."""
         self._refresh()
         return self._marks.keys()

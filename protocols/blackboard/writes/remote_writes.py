@@ -67,6 +67,7 @@ class RemoteWrites:
         forks: The evidence against each writer that has forked.
         new_forks: The evidence that the neighbours have not been shown yet.
         lacked_room: Whether the last `take` refused ops because the disk is full or has a backlog.
+        lacked_writers: Whether that `take`, or `take_heads` since, met a writer without credential.
         news: The stored segments that are still to be forwarded, by the member that sent them.
     """
 
@@ -76,7 +77,7 @@ class RemoteWrites:
         self._keyring = keyring
         self._store = store
         self._quota = quota
-        self.lacked_room = False
+        self.lacked_room = self.lacked_writers = False
         self.refused = RefusedWrites(store, outbox)
         self._writers = writers
         self._outbox = outbox
@@ -113,7 +114,7 @@ class RemoteWrites:
         Returns:
             The headers of the parts of which this peer now lacks no op.
         """
-        self.lacked_room = False
+        self.lacked_room = self.lacked_writers = False
         kept: list[Header] = []
         unknown: dict[bytes, None] = {}
         for part in parts:
@@ -127,6 +128,7 @@ class RemoteWrites:
                 # A writer's own link vouches for it, but others will ask for its credential.
                 unknown[header.writer] = None
             if not self._is_known(link, header.writer):
+                self.lacked_writers = True
                 if is_news:
                     self._park(link, header.writer, part)
                 continue
@@ -172,7 +174,7 @@ class RemoteWrites:
 
         This peer believes an omission or a causal context only up to a chain's newest header.
         """
-        chains = self._store.chains
+        chains, asked = self._store.chains, set[bytes]()
         for signed in heads:
             try:
                 header = decode_header(signed.body)
@@ -186,7 +188,10 @@ class RemoteWrites:
             elif header.last <= state.head_last:
                 continue
             if not self._is_known(link, header.writer):
-                self._outbox.send(link, AskWriters((header.writer,)))
+                self.lacked_writers = True
+                if header.writer not in asked:
+                    asked.add(header.writer)
+                    self._outbox.send(link, AskWriters((header.writer,)))
                 continue
             if not self._within_budget(link, ANY_WRITER, now):
                 return

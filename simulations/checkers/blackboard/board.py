@@ -25,7 +25,7 @@ from protocols.blackboard.events import (
 from protocols.blackboard.log.ops import Op, decode_op
 from protocols.blackboard.log.segments import SegmentPart, SignedHeader, decode_header, op_hash
 from protocols.blackboard.log.version_vectors import Chain
-from protocols.blackboard.messages import Delta, Push
+from protocols.blackboard.messages import Delta, Push, RetiredShown
 from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS, Instant
@@ -68,10 +68,13 @@ def readings(peer: SimulatedPeer, prefix: str, wall_ms: int) -> dict[str, Entry]
 class BoardConverges:
     """After faults stop, all running honest peers hold the same, and read the same."""
 
-    hears = (WriterForked, GenerationBegun, PeerReset)
+    hears = (WriterForked, GenerationBegun, PeerReset, RetiredShown)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Counts what the blackboard met."""
+        if isinstance(event, Sent):
+            world.coverage["board: retired chains are fetched"] += peer.liar is None
+            return
         kind = type(event).__name__
         if isinstance(event, PeerReset) and event.reapplied:
             world.coverage["a reset peer keeps what nobody had"] += 1
@@ -91,8 +94,10 @@ class BoardConverges:
         }
         first = _without(restless, lasting(running[0]))
         world.coverage["board: live ops at the end"] += len(first)
-        floors = [peer.core.board.digest().floor for peer in running if peer.core is not None]
+        digests = [peer.core.board.digest() for peer in running if peer.core is not None]
+        floors = [it.floor or any(each.floor for each in it.retired) for it in digests]
         world.coverage["board: every peer has collected garbage"] += all(floors)
+        world.coverage["board: every peer has retired chains"] += all(it.retired for it in digests)
         for peer in running[1:]:
             mine = _without(restless, lasting(peer))
             if mine != first:

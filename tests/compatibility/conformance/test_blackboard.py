@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from protocols.blackboard.log.ops import decode_op
+from protocols.blackboard.log.retirement import name_of
 from protocols.blackboard.log.segments import (
     SegmentPart,
     header_hash,
@@ -19,7 +20,7 @@ from protocols.blackboard.log.segments import (
     op_hash,
     read_part,
 )
-from protocols.blackboard.log.version_vectors import Reach
+from protocols.blackboard.log.version_vectors import Reach, Retired
 from protocols.blackboard.messages import (
     KINDS,
     AskBatches,
@@ -28,6 +29,7 @@ from protocols.blackboard.messages import (
     AskHashes,
     AskOps,
     AskOwn,
+    AskRetired,
     AskSignatures,
     AskSketch,
     AskStatement,
@@ -48,6 +50,7 @@ from protocols.blackboard.messages import (
     Proposal,
     ProposalShown,
     Push,
+    RetiredShown,
     ShortDigest,
     Signature,
     SignaturesShown,
@@ -85,7 +88,9 @@ def messages() -> list[msgspec.Struct]:
     chain = Reach(WRITER.peer, GENERATION, 12)
     floor = (Reach(WRITER.peer, GENERATION, 3),)
     frontier = encode(Frontier(READER.peer, 4, (chain,), (), b"l" * 16))
-    proposal = encode(Proposal(READER.peer, WALL_MS, (chain,)))
+    earlier = encode((WRITER.peer, [(GENERATION - 1, 2, [(4, 5)])]))
+    retired = (Retired(WRITER.peer, GENERATION, name_of(earlier)),)
+    proposal = encode(Proposal(READER.peer, WALL_MS, (chain,), retired))
     differences = ((WRITER.peer, GENERATION, 13),)
     signed = WRITER.sign(
         SIGNATURE_DOMAIN, signed_bytes(proposal_id(proposal), differences, WALL_MS)
@@ -101,7 +106,9 @@ def messages() -> list[msgspec.Struct]:
         Stored(GENERATION, 12),
         AskOwn(GENERATION),
         Own(GENERATION, 12),
-        BoardDigest((chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16, b"r" * 8),
+        BoardDigest(
+            (chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16, b"r" * 8, retired
+        ),
         AskDelta(7, (chain,)),
         Delta(7, (pruned(),), (described,), True, (two.signed,)),
         ForkShown(one.signed, two.signed),
@@ -123,6 +130,8 @@ def messages() -> list[msgspec.Struct]:
         ShortDigest(bytes(range(128)), b"l" * 16, WALL_MS >> 12, b"e" * 16, b"r" * 8, WALL_MS),
         BucketSums(((3, bytes(range(128))),)),
         BucketsShown(bytes((7, 200)), (chain,), floor, True),
+        AskRetired((name_of(earlier),)),
+        RetiredShown((earlier,)),
     ]
 
 
@@ -137,6 +146,9 @@ def older() -> dict[str, msgspec.Struct]:
         "board.digest without what ends": BoardDigest((chain,), floor, b"l" * 16, True, WALL_MS),
         "board.digest without roles": BoardDigest(
             (chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16
+        ),
+        "board.digest without retired chains": BoardDigest(
+            (chain,), floor, b"l" * 16, True, WALL_MS, WALL_MS >> 12, b"e" * 16, b"r" * 8
         ),
     }
 

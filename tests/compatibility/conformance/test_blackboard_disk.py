@@ -18,7 +18,6 @@ from protocols.blackboard import records
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.log.segments import NO_HEADER, op_hash, write_segment
 from protocols.blackboard.log.version_vectors import Reach
-from protocols.blackboard.messages import Frontier
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import MILLISECOND_NS, Now
@@ -74,7 +73,7 @@ def written() -> Iterator[msgspec.Struct]:
     yield records.FloorKept((Reach(writer, GENERATION, EDITED),))
     removed = op_hash(one.ops[EDITED - 1])
     yield records.OpsDropped(((writer, GENERATION, EDITED, removed),))
-    said = encode(Frontier(READER.peer, 4, (chain,), (), b"l" * 16))
+    said = encode(("board.frontier", READER.peer, 4, (chain,), (), b"l" * 16))  # As in version 14.
     yield records.FrontierHeard(said, READER.sign(FRONTIER_DOMAIN, said), WALL_MS)
     yield records.FrontierForgotten(READER.peer)
     yield records.MemberMet(WRITER.peer)
@@ -106,7 +105,12 @@ def test_every_kind_of_record_is_frozen(frozen: list[str]) -> None:
     assert encode_entries([("board", records.MemberAbsent(b"p", 7))]).hex() == absent
     signed = "9192a5626f61726492ac626f6172642e7369676e656407"
     assert encode_entries([("board", records.ProposalSigned(7))]).hex() == signed
-    both = [*frozen, *STORED["journal"], in_epoch, stopped, recipients, absent, signed]
+    raised = (
+        "9192a5626f61726492b2626f6172642e666c6f6f722d7261697365649194c420" + "70" * 32 + "050790"
+    )
+    floor = records.FloorRaised((Reach(b"p" * 32, 5, 7),))
+    assert encode_entries([("board", floor)]).hex() == raised
+    both = [*frozen, *STORED["journal"], in_epoch, stopped, recipients, absent, signed, raised]
     found = decode_records(map(bytes.fromhex, both), {"board": records.RECORDS})["board"]
     assert {type(each) for each in found} == set(records.RECORDS)
 

@@ -38,6 +38,7 @@ FORWARDING = (
     "board", "byzantine-censor", "churn", "crash-storm", "cut-links", "everyday", "failover", "nat",
     "operators", "partition-heal", "reactions", "revoked", "upgrade", "voting",
     "board-returns", "byzantine-forker", "byzantine-sinkhole", "byzantine-tamperer",
+    "board-generations",
 )  # fmt: skip
 """Scenarios that also run with one ring, so that their small meshes have to forward."""
 

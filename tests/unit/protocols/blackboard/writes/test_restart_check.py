@@ -173,7 +173,10 @@ def reboot(boards, peer):
 
 @pytest.mark.parametrize(
     ("limit", "text"),
-    [("GENERATIONS_LIMIT", "7 generations of writes, which"), ("CHAINS_LIMIT", "7 generations")],
+    [
+        ("GENERATIONS_LIMIT", "7 generations of writes, which"),
+        ("KEPT_CHAINS_LIMIT", "7 generations"),
+    ],
 )
 def test_a_write_that_needs_a_chain_beyond_a_limit_is_refused(monkeypatch, limit, text):
     monkeypatch.setattr(chains, limit, 8)
@@ -202,7 +205,7 @@ def test_a_new_writer_beyond_the_limit_is_refused_and_earlier_ones_go_on(monkeyp
 
 
 def test_chains_that_are_begun_at_once_fit_and_a_member_without_room_says_so(monkeypatch):
-    monkeypatch.setattr(chains, "CHAINS_LIMIT", 8)
+    monkeypatch.setattr(chains, "KEPT_CHAINS_LIMIT", 8)
     boards = Boards(4)
     one, *others = boards.peers
     for number in range(6):
