@@ -489,7 +489,7 @@ class Run:
             if peer.name in behind_nat(plan):
                 self.world.nat.move(peer, peer.name)
         self.world.tracer = tracer
-        self.voters.elect(self.world)
+        self.voters.elect(self.world, self.world.peers[honest - scenario.spares : honest])
         self.electorate.read(self.world)
 
     def execute(self) -> Report:

@@ -6,7 +6,7 @@ something else. Orders are put at electors: swaps, reads, transactions and lease
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Annotated
 
 import msgspec
@@ -106,13 +106,14 @@ class VotingClients:
         self.later = b""
         """Who are to be the electors, until those of today have settled it."""
 
-    def elect(self, world: World) -> None:
-        """Before anybody starts: who the electors are."""
+    def elect(self, world: World, spares: Collection[SimulatedPeer] = ()) -> None:
+        """Before anybody starts, choose the electors. A stated number of them has no spares."""
         if not self._load.is_any:
             return
         count = len(world.peers)
         least = min(SMALLEST_ELECTORATE, count)
-        world.elect(min(self._load.electors or self._rng.randint(least, count), ELECTORS_LIMIT))
+        size = min(self._load.electors or self._rng.randint(least, count), ELECTORS_LIMIT)
+        world.elect(size, but=spares if self._load.electors else ())
         for peer in world.peers if self._load.skew_ms else ():
             peer.clocks = Clocks(self._rng.randrange(self._load.skew_ms) * MILLISECOND_NS)
 

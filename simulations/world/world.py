@@ -11,7 +11,7 @@ Invariants:
 import hashlib
 import random
 from collections import Counter, defaultdict
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from heapq import heappop, heappush
 from typing import Any, Protocol
 
@@ -276,9 +276,10 @@ class World:
         said = credential(peer, ROLE_PEER, *roles, lasts_s=lasts_s)
         return encode_chain(issuer, issue(self._root, said))
 
-    def elect(self, count: int) -> None:
-        """The root signs an electorate of the last so many peers; liars are among them."""
-        self.bundle = self.sign_roll(1, tuple(peer.peer for peer in self.peers[-count:]))
+    def elect(self, count: int, but: Collection[SimulatedPeer] = ()) -> None:
+        """Have the root sign a roll of the last peers, which include the liars, apart from some."""
+        peers = [peer.peer for peer in self.peers if peer not in but]
+        self.bundle = self.sign_roll(1, tuple(peers[-count:]))
 
     def sign_roll(self, epoch: int, electors: tuple[bytes, ...]) -> bytes:
         """The root signs who are to decide."""
