@@ -144,7 +144,7 @@ class Turnover:
 
     def stop(self, peer, for_good=False):
         peer.submit(Leave(for_good))
-        self.world.run(MILLISECOND_NS)
+        self.world.run(100 * MILLISECOND_NS)
         self.kill(peer)
 
     def kill(self, peer):
