@@ -30,6 +30,7 @@ INTRODUCED: dict[str, int] = {
     "partitions.absences": 15,
     "tasks.parts-elsewhere": 15,
     "tasks.subtotals": 15,
+    "tasks.pauses:empty": 15,
     "protocols.tasks.limits.subtotals.StoredSubtotal": 15,
     "board.absent": 15,
     "board.signed": 15,

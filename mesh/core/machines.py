@@ -136,6 +136,7 @@ def make_machines(
             lags,
             gossip.overlay,
             partitions.keepers,
+            gossip.may_hold_replicas,
         ),
         board,
         Ballots(keyring, root, boot, gossip.overlay),

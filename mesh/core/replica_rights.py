@@ -16,7 +16,7 @@ from collections import deque
 from mesh.core.admission import Admitted
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.messages import FROM_REPLICAS
-from protocols.tasks.messages import FROM_LEADERS, Adopt
+from protocols.tasks.messages import FROM_LEADERS, Adopt, PausesTold
 from protocols.tasks.parameters import TERM
 
 RESTRICTED_KINDS = frozenset((*FROM_REPLICAS, *FROM_LEADERS, Adopt))
@@ -29,6 +29,8 @@ EARLY_NS = 5 * SECOND_NS
 
 def needs_right(admitted: Admitted) -> bool:
     """Return whether a message of the restricted kinds is one that only a replica may send."""
+    if admitted.kind is PausesTold:  # An empty table only asks for the present one.
+        return bool(admitted.message.table.revision)
     # After a restart, any peer adopts the attempts of its own local store.
     return admitted.kind is not Adopt or admitted.message.term > TERM
 

@@ -1269,7 +1269,7 @@ class FeedbackTold(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PausesTold(Message, frozen=True, array_like=True, tag="tasks.pauses"):
-    """A committed table of pauses, which a leader repeats until it gets `PausesStored`."""
+    """A committed table of pauses, which a peer repeats until it gets `PausesStored`."""
 
     table: PauseTable
 

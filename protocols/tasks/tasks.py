@@ -142,6 +142,7 @@ class Tasks:
         lags: Lags | None = None,
         overlay: Overlay = NO_FORWARDING,
         keepers: Keepers = no_keepers,
+        may_hold_replicas: Callable[[bytes], bool | None] = bool,
     ) -> None:
         """Create the machine of one peer.
 
@@ -161,12 +162,13 @@ class Tasks:
             lags: says how far the data for and from each peer is behind.
             overlay: says whether the mesh is so large that a peer talks to few of its members.
             keepers: says which members of such a mesh may have tasks.
+            may_hold_replicas: says whether a peer has that right. By default, all have it.
         """
         version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot, lags)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
-        self._leaders = leaders = Leaders(me, boot, catalogue, overlay, keepers)
+        self._leaders = leaders = Leaders(me, boot, catalogue, overlay, keepers, may_hold_replicas)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, board)
         self._agent_breakers = AgentBreakers(catalogue, outbox)

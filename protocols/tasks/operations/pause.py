@@ -23,6 +23,9 @@ and confirms none of theirs. It goes on as soon as one of these things happens:
 - `ALONE_NS` has passed and no member is up, or `UNANSWERED_NS` has passed. A peer that is cut off
   has to go on working.
 
+A table is not signed, so only a peer that may hold replicas passes one on. Any other asks with an
+empty table, which needs no right.
+
 Invariants:
     partitions-have-pauses: no partition that is led here has an older table than this peer.
 """
@@ -56,6 +59,8 @@ from protocols.wire import CountField, encode
 HOME = 0
 """The partition that orders the changes of the table."""
 REGISTER = "pauses"
+ASKING = "tasks.pauses:empty"
+"""The format in which a peer without the right to hold replicas asks for the table."""
 PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
 ALONE_NS, UNANSWERED_NS = 2 * SECOND_NS, 5 * SECOND_NS
 """How long local tasks wait for the latest table while no member is up, and at most."""
@@ -131,6 +136,7 @@ class PauseReplication(TimedPart):
 
     def __init__(self, context: LeaderContext, gate: Gate, followers: tuple[Part, ...]) -> None:
         self._me = context.me
+        self._version = context.version
         self._portion = context.parameters.portion_tasks
         self._catalogue = context.catalogue
         self._leaders = context.leaders
@@ -174,7 +180,7 @@ class PauseReplication(TimedPart):
         """
         self._note(link, message.table.revision)
         self._adopt(message.table, now)
-        if message.table.revision < self._pauses.table.revision:
+        if message.table.revision < self._pauses.table.revision and self._leaders.may_lead:
             self._send(link, PausesTold(self._pauses.table))
         if not self._pauses.may_be_old:
             self._send(link, PausesStored(self._pauses.table.revision))
@@ -233,7 +239,7 @@ class PauseReplication(TimedPart):
     @property
     def _tells_neighbours(self) -> bool:
         """Whether this peer passes on its table. If all are neighbours, the leaders suffice."""
-        has_table = self._pauses.table.revision > 0
+        has_table = self._pauses.table.revision > 0 and self._leaders.may_lead
         return has_table and (self._leaders.asks_few or bool(self._partitions.by_number))
 
     def _collect_confirmations(self) -> None:
@@ -260,7 +266,7 @@ class PauseReplication(TimedPart):
         self._doubt = _Doubt(now.monotonic_ns, {*others} - {self._me}, askers)
         self._pauses.may_be_old = True
         self.due = now.monotonic_ns + ALONE_NS
-        if not self._doubt.unheard:
+        if not (self._doubt.unheard and (self._leaders.may_lead or self._version.allows(ASKING))):
             self._end_doubt()
             return
         self._send_soon(self._leaders.neighbours())
@@ -321,7 +327,7 @@ class PauseReplication(TimedPart):
             self.due = self._doubt.since + UNANSWERED_NS
             if self.due <= now.monotonic_ns or not self._catalogue.members:
                 self._end_doubt()
-        table = self._pauses.table
+        table = self._pauses.table if self._leaders.may_lead else PauseTable()
         for member in self._resender.due_requests(now.monotonic_ns):
             if self._doubt is not None or member.revision < table.revision:
                 self._send(member.peer, PausesTold(table))

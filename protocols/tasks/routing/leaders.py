@@ -61,7 +61,9 @@ class Leaders(Part):
         catalogue: Catalogue,
         overlay: Overlay = NO_FORWARDING,
         keepers: Keepers = no_keepers,
+        may_hold_replicas: Callable[[bytes], bool | None] = bool,
     ) -> None:
+        self._may_hold_replicas = may_hold_replicas
         self._keepers = keepers
         self._overlay = overlay
         self._me = me
@@ -208,6 +210,11 @@ class Leaders(Part):
             return everybody
         known, keepers = {self._me, *self.every()}, self._keepers(now)
         return tuple([peer for peer in everybody if peer in known or peer in keepers])
+
+    @property
+    def may_lead(self) -> bool:
+        """Whether this peer has the right to hold replicas, and so to speak as a leader."""
+        return bool(self._may_hold_replicas(self._me))
 
     def neighbours(self) -> tuple[bytes, ...]:
         """Return the live members with which this peer exchanges what all must know."""

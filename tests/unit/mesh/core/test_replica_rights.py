@@ -20,8 +20,17 @@ from protocols.signals import CredentialRenewed
 from protocols.tasks.commands import LookUpTask, SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, TaskLookedUp
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.messages import Adopt, ClaimKeys, JobKey, SubmitAnswer, SubmitBatch, SwapAnswer
+from protocols.tasks.messages import (
+    Adopt,
+    ClaimKeys,
+    JobKey,
+    PausesTold,
+    SubmitAnswer,
+    SubmitBatch,
+    SwapAnswer,
+)
 from protocols.tasks.parameters import TERM
+from protocols.tasks.pause_table import PauseTable
 from protocols.wire import encode
 from simulations.world.modelled_agents import Behaviour, ModelledSkill
 from simulations.world.observations import Sent
@@ -115,6 +124,7 @@ def test_what_only_a_replica_may_say_is_ignored_and_blamed() -> None:
         messages.Reports(1, ()),
         Adopt(TERM + 99, (JobKey(TASK, 1),)),
         ClaimKeys(0, 0, ()),
+        PausesTold(PauseTable(revision=9)),
         SwapAnswer(1, 1, True, None, 0),
     ]
     for count, lie in enumerate(lies, 1):
@@ -123,6 +133,21 @@ def test_what_only_a_replica_may_say_is_ignored_and_blamed() -> None:
         assert [each.peer for each in mesh.told(Accuse)] == [mesh.guest.peer] * count
     mesh.world.run(5 * SECOND_NS)
     assert mesh.route().replicas == before.replicas
+
+
+def test_a_peer_without_the_right_asks_what_is_paused_and_passes_no_table_on() -> None:
+    mesh = Mesh(is_guest_up=False)
+    mesh.guest.start((SKILL,))
+    mesh.world.run(SECOND_NS)
+    mesh.say(mesh.founders[0], mesh.guest, PausesTold(PauseTable(revision=9)))
+    mesh.guest.stop()
+    mesh.guest.start((SKILL,))
+    mesh.world.run(SECOND_NS)
+    mesh.founders[1].stop()
+    mesh.founders[1].start(())
+    mesh.world.run(SECOND_NS)
+    assert not mesh.guest.core.tasks._leader.gate.pauses.may_be_old  # noqa: SLF001
+    assert not mesh.told(Accuse)
 
 
 def test_a_peer_gains_nothing_by_withholding_its_member_record() -> None:
