@@ -166,7 +166,8 @@ class Subtotals(TimedPart):
             known = self._led[partition] = {}
             term = self._leaders.terms[partition]
             for _, value in self._partitions.by_number[partition].rows.all_before_step(SUBTOTALS):
-                if (row := decoded(value, StoredSubtotal, None)) is not None:
+                row: StoredSubtotal | None = decoded(value, StoredSubtotal, None)
+                if row is not None:
                     known[row.principal] = Subtotal(partition, term, row, is_inherited=True)
             self.inherited += known.values()
         return known
