@@ -28,13 +28,15 @@ class Watcher:
 
     def __init__(self):
         self.world = World(1, PEERS, checkers=(self,))
-        self.events, self.kinds = [], Counter()
+        self.events, self.kinds, self.sent = [], Counter(), Counter()
         for peer in self.world.peers:
             peer.wiretap = self._count
 
     def _count(self, sender, frame):
         for data in map(bytes, decode_frame(frame).messages):
-            self.kinds[data[2 : 2 + (data[1] & 31)].decode()] += 1
+            kind = data[2 : 2 + (data[1] & 31)].decode()
+            self.kinds[kind] += 1
+            self.sent[sender, kind] += 1
 
     def event(self, world, peer, event):
         self.events.append((peer, event))
@@ -91,7 +93,7 @@ def test_an_overloaded_peer_looks_for_one_relay_at_a_time(monkeypatch, was_late,
     for other in others[:5]:
         peer.submit(LinkUnanswered(other.peer))
     world.run(SECOND_NS)
-    assert mesh.kinds["core.path-probe"] == searches
+    assert mesh.sent[peer.peer, "core.path-probe"] == searches
 
 
 def test_a_slow_peer_drops_copies_of_a_request_while_its_patience_lasts():
