@@ -425,10 +425,12 @@ class Watches:
     def came_late(self, now: Instant) -> None:
         """Restart the watches, but not for ever, or a peer that is always late would see no death.
 
-        A watch goes on once it has sent as many pings in all as would justify any accusation.
+        That of a suspect goes on once it has sent as many pings as would justify an accusation.
+        Any other always restarts, or peers that are all late would accuse each other.
         """
         for peer, watch in list(self._watches.items()):
-            if (pings := watch.earlier_pings + watch.pings) < self.patience_pings():
+            pings = watch.earlier_pings + watch.pings
+            if pings < self.patience_pings() or not self._roster.is_suspect(peer):
                 self.begin(peer, now, self._watches.pop(peer).stride)
                 if peer in self._watches:
                     self._watches[peer].earlier_pings = pings
