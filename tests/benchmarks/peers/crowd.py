@@ -66,13 +66,13 @@ def recovery_s() -> float:
     """Starve a mesh, and return how long afterwards all see all and cost at most twice as much."""
     with local_mesh(STARVED_PEERS, AGENTS) as (folder, up):
         processes = [psutil.Process(peer["pid"]) for peer in up["peers"]]
-        time.sleep(IDLE_S)
+        time.sleep(SETTLE_S)
         idle_percent = percent_each(processes, IDLE_S / 2)
         _starve(processes)
         began = time.monotonic()
-        while (took_s := time.monotonic() - began) < RECOVERY_LIMIT_S:
+        while time.monotonic() - began < RECOVERY_LIMIT_S:
             if percent_each(processes, LOOK_S) <= 2 * idle_percent and _all_see_all(folder):
-                return took_s
+                return time.monotonic() - began
         raise RuntimeError(f"the peers are still busy after {RECOVERY_LIMIT_S} s")
 
 

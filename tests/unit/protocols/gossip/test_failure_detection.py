@@ -447,3 +447,12 @@ def test_a_peer_that_is_always_late_still_sees_a_death() -> None:
         one.oversleep(300)
         one.plain(2, Ping(nonce, 0))
     assert one.state(1) == "dead"
+
+
+def test_a_peer_that_is_always_late_accuses_nobody() -> None:
+    one = One(members=8)
+    one.submit(LinkLost(peer_id(1), refused=True))
+    for nonce in range(120):
+        one.oversleep(300)
+        one.plain(2, Ping(nonce, 0))
+    assert one.state(1) == "alive"
