@@ -8,6 +8,7 @@ It forks the peers as `mesh up` does. They answer a few more verbs on their loca
 import itertools
 import sys
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -15,6 +16,7 @@ from unittest import mock
 import msgspec
 import trio
 
+from mesh.core.settings import CoreSettings
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.process import peer, prefork
 from protocols.errors import Refused
@@ -128,7 +130,9 @@ class PartitionPeer(peer.PeerProcess):
 
 def main() -> None:
     folder, *names = sys.argv[1:]
-    with mock.patch.object(peer, "PeerProcess", PartitionPeer):
+    # The tests number their own commits, so the task engine must make none.
+    settings = partial(CoreSettings, tasks_on_partitions=False)
+    with mock.patch.multiple(peer, PeerProcess=PartitionPeer, CoreSettings=settings):
         prefork.wait_begun(Path(folder), prefork.start(Path(folder), names))
 
 
