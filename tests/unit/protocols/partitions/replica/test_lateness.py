@@ -13,6 +13,12 @@ def stall(cluster, seconds):
     cluster.heal()
 
 
+def overload(cluster):
+    stall(cluster, 3.5)
+    cluster.run(0.7)
+    stall(cluster, 3.5)
+
+
 def settled():
     cluster = Cluster("abc", partitions=3)
     cluster.run(30)
@@ -42,9 +48,17 @@ def test_peers_that_are_always_late_still_replace_a_silent_leader():
     assert cluster.leader()
 
 
-def test_a_peer_that_is_on_time_again_waits_no_longer_than_before():
+def test_one_freeze_does_not_slow_a_failover_that_follows_it():
     cluster = settled()
     stall(cluster, 3.5)
+    cluster.run(3)
+    cluster.kill(cluster.leader(), reason=None)
+    cluster.until(cluster.leader, seconds=4.1)
+
+
+def test_a_peer_that_is_on_time_again_waits_no_longer_than_before():
+    cluster = settled()
+    overload(cluster)
     cluster.run(31)
     cluster.kill(cluster.leader(), reason=None)
     cluster.until(cluster.leader, seconds=4.1)
@@ -65,7 +79,7 @@ def test_an_overloaded_leader_hands_nothing_back_until_it_has_been_on_time():
 
 def test_a_cut_off_leader_steps_down_in_the_heartbeat_that_ends_its_longer_wait():
     cluster = settled()
-    stall(cluster, 3.5)
+    overload(cluster)
     cluster.run(25)
     leader = cluster[cluster.leader()]
     ended = len(leader.saw(LeadershipEnded))
