@@ -100,7 +100,7 @@ class AskAboutRun(msgspec.Struct, frozen=True):
 
 
 class AskLeader(msgspec.Struct, frozen=True):
-    """Send an encoded request of `partition_handlers.py` to a partition. `LeaderAnswered` answers.
+    """Send an encoded request of `request_table.py` to a partition. `LeaderAnswered` answers.
 
     It is given up after `wait_ms`, or with 0 after `TaskParameters.unavailable_ns`.
     """

@@ -1797,7 +1797,7 @@ class EndsTold(Message, frozen=True, array_like=True, tag="tasks.ends-told"):
 
 
 class LeaderRequest(Message, frozen=True, array_like=True, tag="tasks.leader-request"):
-    """An encoded request of `partition_handlers.py`; answered by `LeaderAnswer` or `Redirect`."""
+    """An encoded request of `request_table.py`; answered by `LeaderAnswer` or `Redirect`."""
 
     request: CountField
     partition: PartitionField

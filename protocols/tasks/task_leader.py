@@ -11,6 +11,7 @@ from collections.abc import Callable
 from protocols.board_view import BoardView
 from protocols.identity import Keyring
 from protocols.machine import Now
+from protocols.tasks.actors.administration import ActorAdministration
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.cleaning import Cleaning
@@ -20,11 +21,13 @@ from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.chains.cancels import ChainCancels
 from protocols.tasks.chains.open_work import OpenWork
 from protocols.tasks.context import Context, RunsAge
+from protocols.tasks.handlers.engine_requests import EngineRequests
 from protocols.tasks.handlers.forwarded_submissions import ForwardedSubmissions
 from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
+from protocols.tasks.handlers.version_claims import VersionClaims
 from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
@@ -96,6 +99,7 @@ from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.reactions.joins import JoinRequests
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.requests import ReactionRequests
+from protocols.tasks.request_table import RequestTable
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
@@ -115,7 +119,7 @@ from protocols.tasks.takers.offers import Offers
 from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.takers.tickets import Tickets
 from protocols.tasks.tokens.expiry import TokenExpiry
-from protocols.tasks.tokens.requests import TokenRegistration
+from protocols.tasks.tokens.requests import TokenRequests
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.requests import TopicRequests
@@ -324,7 +328,7 @@ class TaskLeader:
         topic_requests = TopicRequests(
             context, self.cleaning, self.topics, self.deliveries, self.retention
         )
-        token_registration = TokenRegistration(context, keyring, trust, self.token_expiry)
+        token_requests = TokenRequests(context, keyring, trust, self.token_expiry)
         self.open_work = OpenWork(
             context, gate.lingering, self.channels, reasons, self.reactions, self.topics,
             self.deliveries,
@@ -336,12 +340,18 @@ class TaskLeader:
         self.predecessors = Predecessors(gate, watches)
         offers = Offers(context, pools, reasons, announcements)
         tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
-        self.partition_handlers = PartitionHandlers(
-            context, gate, self.cleaning, self.retention, topic_requests,
-            ReactionRequests(context, self.cleaning, self.reactions),
-            JoinRequests(context, self.reactions, outcomes), token_registration,
-            self.pause_replication, self.chains, tickets,
-        )  # fmt: skip
+        self.requests = table = RequestTable()
+        EngineRequests(context, gate).add_requests(table)
+        self.pause_replication.add_requests(table)
+        ActorAdministration(self.cleaning).add_requests(table)
+        topic_requests.add_requests(table)
+        ReactionRequests(context, self.cleaning, self.reactions).add_requests(table)
+        JoinRequests(context, self.reactions, outcomes).add_requests(table)
+        VersionClaims(self.retention).add_requests(table)
+        token_requests.add_requests(table)
+        tickets.add_requests(table)
+        self.chains.add_requests(table)
+        self.partition_handlers = PartitionHandlers(context, table)
 
         # The upcalls: these parts call one that is built on top of them.
         partitions.load_family = self.loader.page_in

@@ -1,6 +1,6 @@
-"""Lists, shows and deletes the actors of one partition, for `handlers/partition_handlers.py`.
+"""Lists, shows and deletes the actors of one partition.
 
-They use only rows, so no task is paged in. Sensitive values do not leave the leader.
+These requests use only rows, so no task is paged in. Sensitive values do not leave the leader.
 """
 
 from typing import Annotated, Literal
@@ -14,6 +14,7 @@ from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.memory import Entry, Memory
 from protocols.tasks.bounds import Address
 from protocols.tasks.messages import KeyField
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.actor_rows import ACTORS, Actor, actor_decoder, address_in
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import end_of
@@ -121,100 +122,118 @@ class ActorDeleted(msgspec.Struct, frozen=True, array_like=True):
     """The answer to `DeleteActor`: the actor's memory no longer exists."""
 
 
-def list_actors(partition: Partition, asked: ListActors) -> ActorPage:
-    """Return one page of actors."""
-    prefix = ACTORS + (f"{asked.actor}\0".encode() if asked.actor else b"")
-    first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
-    last, hidden = end_of(prefix), ACTORS + INTERNAL.encode()
-    found: list[tuple[Address, Actor]] = []
-    ranges = [(first, min(last, hidden)), (max(first, end_of(hidden)), last)]
-    if asked.prefixes is not None:
-        starts = sorted([ACTORS + each.encode() for each in asked.prefixes])
-        ranges = [(max(low, at), min(high, end_of(at))) for low, high in ranges for at in starts]
-    start = first
-    for low, end in ranges:
-        if low >= end:
-            continue
-        start = max(start, low)  # One prefix may contain another.
-        while start < end and len(found) <= asked.limit:
-            rows = partition.rows.scan(start, end, asked.limit + 1 - len(found))
-            found += [
-                (address_in(k.removeprefix(ACTORS)), actor_decoder.decode(v)) for k, v in rows
+class ActorAdministration:
+    """Answers the requests to list, show and delete the actors of the partitions led here."""
+
+    def __init__(self, cleaning: Cleaning) -> None:
+        self._cleaning = cleaning
+
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(ListActors, self.list_actors, ANY_MEMBER)
+        table.add(ShowActor, self.show_actor, ANY_MEMBER)
+        table.add(ReadItems, self.read_items, ANY_MEMBER)
+        table.add(DeleteActor, self.delete_actor, ANY_MEMBER)
+
+    def list_actors(
+        self, link: bytes, partition: Partition, asked: ListActors, now: Now
+    ) -> ActorPage:
+        """Return one page of actors."""
+        prefix = ACTORS + (f"{asked.actor}\0".encode() if asked.actor else b"")
+        first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
+        last, hidden = end_of(prefix), ACTORS + INTERNAL.encode()
+        found: list[tuple[Address, Actor]] = []
+        ranges = [(first, min(last, hidden)), (max(first, end_of(hidden)), last)]
+        if asked.prefixes is not None:
+            starts = sorted([ACTORS + each.encode() for each in asked.prefixes])
+            ranges = [
+                (max(low, at), min(high, end_of(at))) for low, high in ranges for at in starts
             ]
-            start = rows[-1][0] + b"\0" if rows else end
-    return ActorPage(tuple(found[: asked.limit]), len(found) > asked.limit)
+        start = first
+        for low, end in ranges:
+            if low >= end:
+                continue
+            start = max(start, low)  # One prefix may contain another.
+            while start < end and len(found) <= asked.limit:
+                rows = partition.rows.scan(start, end, asked.limit + 1 - len(found))
+                found += [
+                    (address_in(k.removeprefix(ACTORS)), actor_decoder.decode(v)) for k, v in rows
+                ]
+                start = rows[-1][0] + b"\0" if rows else end
+        return ActorPage(tuple(found[: asked.limit]), len(found) > asked.limit)
 
+    def show_actor(
+        self, link: bytes, partition: Partition, asked: ShowActor, now: Now
+    ) -> ActorDetails:
+        """Return an actor's state, the first turns in its mailbox, and a preview of its memory.
 
-def show_actor(partition: Partition, asked: ShowActor) -> ActorDetails:
-    """Return an actor's state, the first turns in its mailbox, and a preview of its memory.
+        Raises:
+            Refused: UnknownActor.
+        """
+        address, actors = _visible(asked.address), partition.actors
+        actor = actors.get(address)
+        if not (actor.turns or actor.memory):
+            raise _unknown(address)
+        entries: dict[str, Entry] = {}
+        if asked.after is not None:
+            entries = Memory(actors, actor).entries("", asked.after, NAMES_SHOWN + 1)
+        previews: list[Preview] = []
+        scanned = 0
+        for name, entry in entries.items():
+            if len(previews) == NAMES_SHOWN or scanned >= SCANNED_BYTES:
+                break
+            values = [] if entry.list else Memory(actors, actor).get(name)
+            # Together the items could be more than one step of a turn may read.
+            for index in range(entry.length)[-ITEMS_SHOWN:]:
+                values += Memory(actors, actor).range(name, index, 1)
+            scanned += sum(map(len, values))
+            shown = tuple([_shown(bytes(value)) for value in values])
+            previews.append(
+                Preview(name, "list" if entry.list else "value", entry.size, entry.length, shown)
+            )
+        queue = tuple(actors.waiting(address, QUEUE_SHOWN))
+        return ActorDetails(actor, queue, tuple(previews), len(previews) < len(entries))
 
-    Raises:
-        Refused: UnknownActor.
-    """
-    address, actors = _visible(asked.address), partition.actors
-    actor = actors.get(address)
-    if not (actor.turns or actor.memory):
-        raise _unknown(address)
-    entries: dict[str, Entry] = {}
-    if asked.after is not None:
-        entries = Memory(actors, actor).entries("", asked.after, NAMES_SHOWN + 1)
-    previews: list[Preview] = []
-    scanned = 0
-    for name, entry in entries.items():
-        if len(previews) == NAMES_SHOWN or scanned >= SCANNED_BYTES:
-            break
-        values = [] if entry.list else Memory(actors, actor).get(name)
-        # Together the items could be more than one step of a turn may read.
-        for index in range(entry.length)[-ITEMS_SHOWN:]:
-            values += Memory(actors, actor).range(name, index, 1)
-        scanned += sum(map(len, values))
-        shown = tuple([_shown(bytes(value)) for value in values])
-        previews.append(
-            Preview(name, "list" if entry.list else "value", entry.size, entry.length, shown)
-        )
-    queue = tuple(actors.waiting(address, QUEUE_SHOWN))
-    return ActorDetails(actor, queue, tuple(previews), len(previews) < len(entries))
+    def read_items(self, link: bytes, partition: Partition, asked: ReadItems, now: Now) -> ItemPage:
+        """Return one page of a list in an actor's memory. A list that does not exist is empty.
 
+        Raises:
+            Refused: UnknownActor, or InvalidMemory if the name holds a value.
+        """
+        actors = partition.actors
+        actor = actors.get(_visible(asked.address))
+        length = Memory(actors, actor).length(asked.name)
+        first = length if asked.before is None else min(asked.before, length)
+        values: list[bytes | int | None] = []
+        scanned = 0
+        while first and len(values) < asked.limit and scanned < SCANNED_BYTES:
+            first -= 1
+            for item in Memory(actors, actor).range(asked.name, first, 1):
+                scanned += len(item)
+                values.append(_shown(bytes(item), ITEM_BYTES))
+        return ItemPage(first, length, tuple(reversed(values)))
 
-def read_items(partition: Partition, asked: ReadItems) -> ItemPage:
-    """Return one page of a list in an actor's memory. A list that does not exist is empty.
+    def delete_actor(
+        self, link: bytes, partition: Partition, asked: DeleteActor, now: Now
+    ) -> ActorDeleted:
+        """Delete an actor's memory, unless it is gone already.
 
-    Raises:
-        Refused: UnknownActor, or InvalidMemory if the name holds a value.
-    """
-    actors = partition.actors
-    actor = actors.get(_visible(asked.address))
-    length = Memory(actors, actor).length(asked.name)
-    first = length if asked.before is None else min(asked.before, length)
-    values: list[bytes | int | None] = []
-    scanned = 0
-    while first and len(values) < asked.limit and scanned < SCANNED_BYTES:
-        first -= 1
-        for item in Memory(actors, actor).range(asked.name, first, 1):
-            scanned += len(item)
-            values.append(_shown(bytes(item), ITEM_BYTES))
-    return ItemPage(first, length, tuple(reversed(values)))
-
-
-def delete_actor(
-    cleaning: Cleaning, partition: Partition, asked: DeleteActor, now: Now
-) -> ActorDeleted:
-    """Delete an actor's memory, unless it is gone already.
-
-    Raises:
-        Refused: ActorBusy or UnknownActor.
-    """
-    address, actors = _visible(asked.address), partition.actors
-    actor = actors.get(address)
-    if (actor.turns or actor.memory) and actor.memory == asked.memory:
-        require_idle(address, actor)
-        if actor.revision != asked.revision:
-            text = f"the actor {address.name} was not deleted, because a turn has just changed it"
-            raise Refused("ActorBusy", f"{text}; try again")
-        actors.forget_memory(actor)
-        actors.put(address, actor)
-        cleaning.watch(actors, now)
-    return ActorDeleted()
+        Raises:
+            Refused: ActorBusy or UnknownActor.
+        """
+        address, actors = _visible(asked.address), partition.actors
+        actor = actors.get(address)
+        if (actor.turns or actor.memory) and actor.memory == asked.memory:
+            require_idle(address, actor)
+            if actor.revision != asked.revision:
+                text = (
+                    f"the actor {address.name} was not deleted, because a turn has just changed it"
+                )
+                raise Refused("ActorBusy", f"{text}; try again")
+            actors.forget_memory(actor)
+            actors.put(address, actor)
+            self._cleaning.watch(actors, now)
+        return ActorDeleted()
 
 
 def require_idle(address: Address, actor: Actor) -> None:

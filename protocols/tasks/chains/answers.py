@@ -45,6 +45,7 @@ from protocols.tasks.chains.open_work import Item, OpenWork
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.chain_rows import (
     FAILURES,
     INCOMPLETE,
@@ -214,7 +215,16 @@ class ChainAnswers:
 
     # Requests to one partition.
 
-    def post(self, led: Partition, request: PostChain, now: Now) -> Posted | None:
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(PostChain, self.post, ANY_MEMBER)
+        table.add(AddWrites, self.add_writes, ANY_MEMBER)
+        table.add(FollowCalls, self.follow_calls, ANY_MEMBER)
+        table.add(ListChainTasks, self.list_tasks, ANY_MEMBER)
+        table.add(ListOwnedChains, self.list_owned, ANY_MEMBER)
+        table.add(ForgetChain, self.erase, ANY_MEMBER)
+
+    def post(self, link: bytes, led: Partition, request: PostChain, now: Now) -> Posted | None:
         """Register a post, or mark its entries as written, and return its chain.
 
         Return None while another peer may be writing the entries of the same post.
@@ -263,31 +273,37 @@ class ChainAnswers:
         led.chains.note_writes(chain, request.vector or b"", written, POSTED_LIMIT)
         return Posted(chain, is_written)
 
-    def add_writes(self, led: Partition, request: AddWrites) -> ChainTasks:
+    def add_writes(self, link: bytes, led: Partition, request: AddWrites, now: Now) -> ChainTasks:
         """Record blackboard writes of a chain that no partition's task will report."""
         written = [("entry", key) for key in request.keys]
         led.chains.note_writes(request.chain, request.vector, written, POSTED_LIMIT)
         return ChainTasks()
 
-    def follow_calls(self, led: Partition, request: FollowCalls) -> FailedCalls:
+    def follow_calls(
+        self, link: bytes, led: Partition, request: FollowCalls, now: Now
+    ) -> FailedCalls:
         """Return a chain's calls that failed because a task that they shared failed.
 
         Those in `request.cleared` are taken off the chain's failures instead.
         """
         return FailedCalls(self._open_work.failed_calls(led, request.chain, request.cleared))
 
-    def list_tasks(self, led: Partition, request: ListChainTasks) -> ChainTasks:
+    def list_tasks(
+        self, link: bytes, led: Partition, request: ListChainTasks, now: Now
+    ) -> ChainTasks:
         """Return the next page of the ids of a chain's tasks in this partition."""
         rows = led.chains.page(request.chain, TASKS, TASKS_PER_PAGE, request.after.encode())
         return ChainTasks(tuple([name.decode() for name, _ in rows]))
 
-    def list_owned(self, led: Partition, request: ListOwnedChains) -> OwnedChains:
+    def list_owned(
+        self, link: bytes, led: Partition, request: ListOwnedChains, now: Now
+    ) -> OwnedChains:
         """Return the owner's chains among the next page of the chains posted at this partition."""
         page = led.chains.tallies(request.after, CHAINS_PER_PAGE)
         owned = [chain for chain, it in page if it.head and it.head.owner == request.owner]
         return OwnedChains(tuple(owned), page[-1][0] if page else None)
 
-    def erase(self, led: Partition, request: ForgetChain, now: Now) -> ChainTasks:
+    def erase(self, link: bytes, led: Partition, request: ForgetChain, now: Now) -> ChainTasks:
         """Delete what this partition stores for a chain's report, or refuse if it is still at work.
 
         The record of a cancellation stays while entries or events of the chain are waiting. The

@@ -11,7 +11,9 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.messages import TaskId
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.routing.registers import decoded
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.topics.retention import Retention
 from protocols.wire import CountField, encode
 
@@ -41,18 +43,30 @@ class ClaimVersion(msgspec.Struct, frozen=True, array_like=True, tag="claims.cla
     replaces: Claimant | None = None
 
 
-def claim(retention: Retention, partition: int, request: ClaimVersion, now: Now) -> Claimant:
-    """Claim the right to write an entry's version back, and return who has that right now.
+class VersionClaims:
+    """Decides the claims whose registers are in the partitions that are led here."""
 
-    The requester gets it unless another run holds it, and `request.replaces` does not name that
-    holder. If a later attempt at the requester's own task holds it, that attempt keeps it.
-    """
-    name, by = f"claims/{request.name}", request.by
-    holder: Claimant | None = decoded(retention.remembered(partition, name), Claimant, None)
-    if holder is not None and holder != request.replaces:
-        # A later attempt is stored, so that who saw the run ended before a redrive cannot take it.
-        is_repeat = holder.task == by.task and holder.attempt >= by.attempt
-        if holder.run != by.run or is_repeat:
-            return holder
-    retention.remember(partition, name, encode(by), CLAIM_NS, now)
-    return by
+    def __init__(self, retention: Retention) -> None:
+        self._retention = retention
+
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(ClaimVersion, self.claim, ANY_MEMBER)
+
+    def claim(self, link: bytes, partition: Partition, request: ClaimVersion, now: Now) -> Claimant:
+        """Claim the right to write an entry's version back, and return who has that right now.
+
+        The requester gets it unless another run holds it, and `request.replaces` does not name that
+        holder. If a later attempt at the requester's own task holds it, that attempt keeps it.
+        """
+        name, by = f"claims/{request.name}", request.by
+        stored = self._retention.remembered(partition.number, name)
+        holder: Claimant | None = decoded(stored, Claimant, None)
+        if holder is not None and holder != request.replaces:
+            # A later attempt is stored, so that a rival that saw the run ended before a redrive
+            # cannot take it.
+            is_repeat = holder.task == by.task and holder.attempt >= by.attempt
+            if holder.run != by.run or is_repeat:
+                return holder
+        self._retention.remember(partition.number, name, encode(by), CLAIM_NS, now)
+        return by

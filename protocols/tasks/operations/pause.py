@@ -51,6 +51,7 @@ from protocols.tasks.pause_table import (
 from protocols.tasks.placement.backlog import Overflow
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import PausesRecorded
+from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.routing.registers import decoded
 from protocols.tasks.routing.resender import Pace, Request, Resender
 from protocols.tasks.rows.partition import Partition
@@ -98,9 +99,6 @@ class PausesSpread(msgspec.Struct, frozen=True):
     """The answer to `AwaitPauses`: the peers known to have stored that revision of the table."""
 
     peers: tuple[bytes, ...]
-
-
-PauseTableRequest = ReadPauses | ChangePause | SetVersion | AwaitPauses
 
 
 class _Member(Request):
@@ -152,18 +150,32 @@ class PauseReplication(TimedPart):
 
     # An operator's requests.
 
-    def answer(
-        self, partition: Partition, request: PauseTableRequest, now: Now
-    ) -> msgspec.Struct | None:
-        """Read, change or await the table of pauses. Return None to have the request repeated."""
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(ReadPauses, self._read, ANY_MEMBER)
+        table.add(AwaitPauses, self._await_spread, ANY_MEMBER)
+        table.add(ChangePause, self._change, Administrator("pause or resume work"))
+        table.add(SetVersion, self._change, Administrator("set a skill's version"))
+
+    def _read(self, link: bytes, partition: Partition, request: ReadPauses, now: Now) -> PauseTable:
+        return _table_of(partition)
+
+    def _await_spread(
+        self, link: bytes, partition: Partition, request: AwaitPauses, now: Now
+    ) -> PausesSpread | None:
+        """Return the peers that have a revision of the table, or None while this one lacks it."""
+        if self._pauses.table.revision < request.revision:
+            return None
+        self._collect_confirmations()
+        have = [one.peer for one in self._members.values() if one.revision >= request.revision]
+        return PausesSpread((self._me, *have))
+
+    def _change(
+        self, link: bytes, partition: Partition, request: ChangePause | SetVersion, now: Now
+    ) -> PauseTable:
+        """Change the table if it is still at the request's revision, and return the table."""
         table = _table_of(partition)
-        if isinstance(request, AwaitPauses):
-            if self._pauses.table.revision < request.revision:
-                return None
-            self._collect_confirmations()
-            have = [one.peer for one in self._members.values() if one.revision >= request.revision]
-            return PausesSpread((self._me, *have))
-        if isinstance(request, ChangePause | SetVersion) and request.revision == table.revision:
+        if request.revision == table.revision:
             if partition.number != HOME:
                 raise Refused("InvalidInput", f"only partition {HOME} changes the table of pauses")
             table = _changed(table, request, now.wall_ns // MILLISECOND_NS)

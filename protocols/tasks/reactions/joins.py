@@ -10,7 +10,7 @@ When a join times out, its leader's peer asks all leaders which reactions have n
 key, and has the join's task warned of those.
 """
 
-from typing import Annotated
+from typing import Annotated, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -35,6 +35,7 @@ from protocols.tasks.reactions.key_state import KeyState, Part, Wait
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share, partition_of_key
 from protocols.tasks.reactions.waits import displaced, lacking
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.failures import winner_of
 from protocols.tasks.state.task import steps_of
@@ -152,7 +153,14 @@ class JoinRequests:
         self._leaders = context.leaders
         self._reactions = reactions
 
-    def answer(self, partition: Partition, request: JoinRequest, now: Now) -> msgspec.Struct | None:
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        for kind in get_args(JoinRequest):
+            table.add(kind, self.answer, ANY_MEMBER)
+
+    def answer(
+        self, link: bytes, partition: Partition, request: JoinRequest, now: Now
+    ) -> msgspec.Struct | None:
         """Return the answer to a request about joins, or None if it cannot be answered yet."""
         if self._reactions.is_declaring:
             return None

@@ -1,4 +1,4 @@
-"""The requests about reactions that each leader answers; see `handlers/partition_handlers.py`."""
+"""The requests about reactions that each leader answers; see `tasks/request_table.py`."""
 
 from typing import Annotated
 
@@ -18,6 +18,7 @@ from protocols.tasks.reactions.failures import handle_again, why_not_retried
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import ReactionProgress, Share, ShareHistory
 from protocols.tasks.reactions.waits import lacking
+from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.rows.partition import Partition
 
 FAILED_PAGE = 128
@@ -154,7 +155,18 @@ class ReactionRequests:
         self._cleaning = cleaning
         self._reactions = reactions
 
-    def list_reactions(self, partition: Partition) -> ShareList:
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(ListReactions, self.list_reactions, ANY_MEMBER, is_health_check=True)
+        table.add(ListDue, self.list_due, ANY_MEMBER)
+        table.add(LookAtEntry, self.look, ANY_MEMBER)
+        table.add(AwaitReactions, self.await_reactions, ANY_MEMBER)
+        table.add(RemoveReaction, self.remove, Administrator("remove reactions"))
+        table.add(RetryFailed, self.retry, Administrator("retry reactions"))
+
+    def list_reactions(
+        self, link: bytes, partition: Partition, request: ListReactions, now: Now
+    ) -> ShareList:
         """Describe the stored reactions, and the declared ones that are not followed."""
         shares = self._reactions.of_partition(partition.number)
         has_failures = any(share.progress.failed for share in shares)
@@ -174,7 +186,7 @@ class ReactionRequests:
         ]
         return ShareList(tuple(views))
 
-    def list_due(self, partition: Partition, request: ListDue) -> DueList:
+    def list_due(self, link: bytes, partition: Partition, request: ListDue, now: Now) -> DueList:
         """Return which of the request's keys still wait for a reaction's task, and why."""
         entries, stranded = [], self._reactions.stranded()
         for share in self._reactions.of_partition(partition.number):
@@ -188,7 +200,9 @@ class ReactionRequests:
                     entries.append((key, share.terms.name, why))
         return DueList(tuple(entries))
 
-    def look(self, partition: Partition, request: LookAtEntry, now: Now) -> Observers | None:
+    def look(
+        self, link: bytes, partition: Partition, request: LookAtEntry, now: Now
+    ) -> Observers | None:
         """Make the other reactions here record an entry before it is written back.
 
         Returns:
@@ -204,13 +218,17 @@ class ReactionRequests:
                 return None
         return Observers(tuple(sorted(set(found.values()))))
 
-    def await_reactions(self, partition: Partition, request: AwaitReactions) -> ShareList | None:
+    def await_reactions(
+        self, link: bytes, partition: Partition, request: AwaitReactions, now: Now
+    ) -> ShareList | None:
         """Return an empty list once the named reactions are stored or refused, and None before."""
         known = {name for it in self._reactions.of_partition(partition.number) for name in it.names}
         known.update(self._reactions.refusals.get(partition.number, ()))
         return ShareList(()) if known.issuperset(request.names) else None
 
-    def remove(self, partition: Partition, request: RemoveReaction, now: Now) -> ShareList:
+    def remove(
+        self, link: bytes, partition: Partition, request: RemoveReaction, now: Now
+    ) -> ShareList:
         """Delete a reaction's stored state, and list the remaining ones. Its tasks go on.
 
         Nothing is deleted unless the stored reaction has `request.number`.
@@ -232,9 +250,11 @@ class ReactionRequests:
             self._cleaning.watch(partition.actors, now)
             self._reactions.forget([share])
             self._reactions.hosts_changed(now)  # Another one may have waited for its place.
-        return self.list_reactions(partition)
+        return self.list_reactions(link, partition, ListReactions(), now)
 
-    def retry(self, partition: Partition, request: RetryFailed) -> FailedPage:
+    def retry(
+        self, link: bytes, partition: Partition, request: RetryFailed, now: Now
+    ) -> FailedPage:
         """Return a page of a reaction's failed entries, and retry those without a dead letter.
 
         A dry run retries none, and an entry that cannot be retried is listed with the reason. The

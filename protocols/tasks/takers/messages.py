@@ -156,6 +156,3 @@ class WorkListed(msgspec.Struct, frozen=True, array_like=True):
 
     counts: Annotated[dict[NameField, CountField], msgspec.Meta(max_length=3)]
     items: Annotated[tuple[WorkItem, ...], msgspec.Meta(max_length=3 * WORK_LISTED_LIMIT)]
-
-
-WorkRequest = FindWork | TakeWork | ReportWork | ListWork

@@ -55,7 +55,7 @@ class Offers:
         self._pools = pools
         self._reasons = reasons
 
-    def find(self, link: bytes, partition: Partition, request: FindWork) -> WorkFound:
+    def find(self, link: bytes, partition: Partition, request: FindWork, now: Now) -> WorkFound:
         """Offer a taker those of this leader's next ready tasks that are in `partition`.
 
         If the taker holds a task already, offer only that. If nothing is ready, the taker's peer is
@@ -86,7 +86,7 @@ class Offers:
         ]
         return heapq.merge(*lines, key=_urgency)
 
-    def listed(self, partition: Partition, request: ListWork, now: Now) -> WorkListed:
+    def listed(self, link: bytes, partition: Partition, request: ListWork, now: Now) -> WorkListed:
         """Count a partition's tasks of a queue, and describe the first of those in memory."""
         found: dict[str, list[Task]] = {READY: [], BLOCKED: [], HELD: []}
         for task in map(self._store.tasks.get, partition.in_memory):

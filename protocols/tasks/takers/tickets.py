@@ -12,7 +12,6 @@ Invariants:
     newest-ticket-wins: only the newest attempt at a task can be renewed, or give its result.
 """
 
-import msgspec
 from msgspec.structs import replace
 
 from protocols.errors import Refused
@@ -29,9 +28,11 @@ from protocols.tasks.placement import transitions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import pool_of
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.routing.leaders import generation_of
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skill_specs import fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import (
     CANCELLED,
     DONE,
@@ -52,7 +53,6 @@ from protocols.tasks.takers.messages import (
     ReportWork,
     TakeWork,
     WorkItem,
-    WorkRequest,
     WorkTaken,
 )
 from protocols.tasks.takers.offers import Offers
@@ -65,6 +65,18 @@ STATUSES: dict[Action, str] = {
 }
 """The status with which each report ends its attempt."""
 TAKE_AGAIN = "stop working on it, and take another task"
+
+
+class QueueHost:
+    """The right of the peers whose hosting limit, if they have one, includes a request's queue."""
+
+    def require(
+        self, catalogue: Catalogue, sender: bytes, request: FindWork | ListWork | TakeWork
+    ) -> None:
+        """Refuse a request unless its sender may host the queue."""
+        if sender in catalogue.limits and not catalogue.may_host(sender, request.queue):
+            text = f"this peer's hosting limit does not include {request.queue}: use another peer"
+            raise Refused("Forbidden", text)
 
 
 class Tickets:
@@ -92,31 +104,18 @@ class Tickets:
         self._budgets = budgets
         self._offers = offers
 
-    def answer(
-        self, link: bytes, partition: Partition, request: WorkRequest, now: Now
-    ) -> msgspec.Struct | None:
-        """Answer a taker's request to find, list or take a queue's tasks, or its report on one.
-
-        Return None if the request has to be repeated shortly, because its task is being paged in.
-
-        Raises:
-            Refused: The ticket is unknown or no longer valid, the result does not fit the schema,
-                or the sender's hosting limit excludes the queue.
-        """
-        if isinstance(request, ReportWork):
-            return self._report(link, partition, request, now)
-        if link in self._catalogue.limits and not self._catalogue.may_host(link, request.queue):
-            text = f"this peer's hosting limit does not include {request.queue}: use another peer"
-            raise Refused("Forbidden", text)
-        if isinstance(request, FindWork):
-            return self._offers.find(link, partition, request)
-        if isinstance(request, ListWork):
-            return self._offers.listed(partition, request, now)
-        return self._take(partition, request, now)
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        host = QueueHost()
+        table.add(FindWork, self._offers.find, host)
+        table.add(ListWork, self._offers.listed, host)
+        table.add(TakeWork, self._take, host)
+        # The ticket in the request is what allows a report.
+        table.add(ReportWork, self._report, ANY_MEMBER)
 
     # Taking.
 
-    def _take(self, partition: Partition, request: TakeWork, now: Now) -> WorkTaken:
+    def _take(self, link: bytes, partition: Partition, request: TakeWork, now: Now) -> WorkTaken:
         offered = [
             (task, offer)
             for offer in request.offers
@@ -176,6 +175,11 @@ class Tickets:
     def _report(
         self, link: bytes, partition: Partition, report: ReportWork, now: Now
     ) -> WorkItem | None:
+        """Apply a taker's report, or return None while its task is being paged in.
+
+        Raises:
+            Refused: The ticket is unknown or no longer valid, or the result does not fit.
+        """
         if not self._partitions.page_in(report.task, partition.number, now, can_wait=True):
             return None
         task = self._store.tasks.get(report.task)

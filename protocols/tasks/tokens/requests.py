@@ -21,9 +21,9 @@ from protocols.errors import Refused
 from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import end_of
-from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
 from protocols.tasks.tokens.rows import (
@@ -117,20 +117,8 @@ class TokenPage(msgspec.Struct, frozen=True, array_like=True):
     tokens: list[tuple[TokenId, NameField, bytes, Person, Person]]
 
 
-ADMINISTRATION = (ListTokens, RevokeTokens, ResumeTokens)
-
-
-def require_administrator(catalogue: Catalogue, sender: bytes, what: str) -> None:
-    """Refuse a request to do `what`, unless its sender is known to have no hosting limit."""
-    if not catalogue.is_here(sender):
-        raise Refused("Unavailable", "the leader has not heard of this peer yet", SECOND_NS)
-    if sender in catalogue.limits:
-        text = f"a peer with a hosting limit may not {what}; use a peer without one"
-        raise Refused("Forbidden", text)
-
-
-class TokenRegistration:
-    """Records new tokens in the partitions that are led here."""
+class TokenRequests:
+    """Records, checks, revokes and lists the tokens of the partitions that are led here."""
 
     def __init__(
         self, context: LeaderContext, keyring: Keyring, trust: Trust, token_expiry: TokenExpiry
@@ -140,7 +128,19 @@ class TokenRegistration:
         self._leaders = context.leaders
         self._token_expiry = token_expiry
 
-    def register(self, partition: Partition, request: RegisterToken, now: Now) -> Standings:
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        administrator = Administrator("administer tokens")
+        # The issuer's signature in the request is what allows a registration.
+        table.add(RegisterToken, self.register, ANY_MEMBER)
+        table.add(CheckTokens, self.check, ANY_MEMBER)
+        table.add(RevokeTokens, self.change, administrator)
+        table.add(ResumeTokens, self.change, administrator)
+        table.add(ListTokens, self.list_tokens, administrator)
+
+    def register(
+        self, link: bytes, partition: Partition, request: RegisterToken, now: Now
+    ) -> Standings:
         """Record a token that an issuer has signed, unless it is known, and return its state.
 
         Raises:
@@ -161,44 +161,45 @@ class TokenRegistration:
             self._token_expiry.add(partition.number, token.id, token.claims.expiry, now)
         return Standings({token.id: Standing(_state_of(partition, token.id))})
 
-
-def change(partition: Partition, request: RevokeTokens | ResumeTokens) -> Standings:
-    """Revoke or resume those of the tokens that are known and not revoked."""
-    for token in request.tokens:
-        status = status_of(partition.rows, token)
-        if status is not None and not status.is_revoked:
-            if isinstance(request, RevokeTokens):
-                status.is_revoked, status.revoked_by = True, request.by
-            status.generation = partition.generation
-            _save(partition, token, status)
-    return Standings({token: Standing(_state_of(partition, token)) for token in request.tokens})
-
-
-def check(partition: Partition, request: CheckTokens, now: Now) -> Standings:
-    """Charge the reported usage to each token's rate limit, and return the tokens' standings."""
-    standings = dict.fromkeys(request.tokens, Standing(UNKNOWN))
-    for token, usage in request.tokens.items():
-        if (status := status_of(partition.rows, token)) is not None:
-            if _charge(status, usage, now.wall_ns):
+    def change(
+        self, link: bytes, partition: Partition, request: RevokeTokens | ResumeTokens, now: Now
+    ) -> Standings:
+        """Revoke or resume those of the tokens that are known and not revoked."""
+        for token in request.tokens:
+            status = status_of(partition.rows, token)
+            if status is not None and not status.is_revoked:
+                if isinstance(request, RevokeTokens):
+                    status.is_revoked, status.revoked_by = True, request.by
+                status.generation = partition.generation
                 _save(partition, token, status)
-            refill_ns = max(0, status.refilled_ns - now.wall_ns)
-            standings[token] = Standing(status.state_in(partition.generation), refill_ns)
-    return Standings(standings)
+        return Standings({token: Standing(_state_of(partition, token)) for token in request.tokens})
 
+    def check(self, link: bytes, partition: Partition, request: CheckTokens, now: Now) -> Standings:
+        """Charge the reported usage to each token's rate limit, and return their standings."""
+        standings = dict.fromkeys(request.tokens, Standing(UNKNOWN))
+        for token, usage in request.tokens.items():
+            if (status := status_of(partition.rows, token)) is not None:
+                if _charge(status, usage, now.wall_ns):
+                    _save(partition, token, status)
+                refill_ns = max(0, status.refilled_ns - now.wall_ns)
+                standings[token] = Standing(status.state_in(partition.generation), refill_ns)
+        return Standings(standings)
 
-def list_tokens(partition: Partition, request: ListTokens) -> TokenPage:
-    """Return a page of tokens, in the order of their ids."""
-    prefix = DESCRIPTIONS + request.prefix.encode()
-    start = max(prefix, DESCRIPTIONS + request.after.encode() + b"\0")
-    rows = partition.rows.scan(start, end_of(prefix), BATCH_TOKENS)
-    page = TokenPage([])
-    for key, description in rows:
-        token = key.removeprefix(DESCRIPTIONS).decode()
-        status = status_of(partition.rows, token)
-        assert status is not None, "a token's rows are written and deleted together"
-        state = status.state_in(partition.generation)
-        page.tokens.append((token, state, description, status.created_by, status.revoked_by))
-    return page
+    def list_tokens(
+        self, link: bytes, partition: Partition, request: ListTokens, now: Now
+    ) -> TokenPage:
+        """Return a page of tokens, in the order of their ids."""
+        prefix = DESCRIPTIONS + request.prefix.encode()
+        start = max(prefix, DESCRIPTIONS + request.after.encode() + b"\0")
+        rows = partition.rows.scan(start, end_of(prefix), BATCH_TOKENS)
+        page = TokenPage([])
+        for key, description in rows:
+            token = key.removeprefix(DESCRIPTIONS).decode()
+            status = status_of(partition.rows, token)
+            assert status is not None, "a token's rows are written and deleted together"
+            state = status.state_in(partition.generation)
+            page.tokens.append((token, state, description, status.created_by, status.revoked_by))
+        return page
 
 
 def _charge(status: Status, usage: Usage | None, wall_ns: int) -> bool:

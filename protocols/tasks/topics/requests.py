@@ -1,4 +1,4 @@
-"""The requests that a topic's leader answers, by the rules of `handlers/partition_handlers.py`."""
+"""The requests that a topic's leader answers, by the rules of `tasks/request_table.py`."""
 
 from typing import Annotated
 
@@ -23,6 +23,7 @@ from protocols.tasks.causes import chains_in, follows_topic
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.options import TRACE_LIMIT
+from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.chain_rows import EVENT
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.partition import Partition
@@ -157,7 +158,16 @@ class TopicRequests:
         self._deliveries = deliveries
         self._retention = retention
 
-    def publish(self, partition: Partition, request: Publish, now: Now) -> Published:
+    def add_requests(self, table: RequestTable) -> None:
+        """Have these requests answered."""
+        table.add(Publish, self.publish, ANY_MEMBER)
+        table.add(ListTopics, self.list_topics, ANY_MEMBER, is_health_check=True)
+        table.add(EraseEvents, self.erase, ANY_MEMBER)
+        table.add(SetRetention, self.set_retention, ANY_MEMBER)
+        table.add(Unsubscribe, self.unsubscribe, ANY_MEMBER)
+        table.add(AwaitSubscription, self.await_subscription, ANY_MEMBER)
+
+    def publish(self, link: bytes, partition: Partition, request: Publish, now: Now) -> Published:
         """Append the events whose ids are new, all or none, and return the offsets of all events.
 
         Raises:
@@ -213,17 +223,23 @@ class TopicRequests:
             self._deliveries.touch(topic.subscriptions.values())
         return Published(tuple([known[event.id][0] for event in request.events]))
 
-    def list_topics(self, partition: Partition, request: ListTopics) -> TopicList:
+    def list_topics(
+        self, link: bytes, partition: Partition, request: ListTopics, now: Now
+    ) -> TopicList:
         """Describe the topics that exist."""
         topics = self._topics.by_partition[partition.number]
         wanted = [topics[name] for name in topics if request.topic in (None, name)]
         return TopicList(tuple([self._view(topic) for topic in wanted]))
 
-    def erase(self, partition: Partition, request: EraseEvents) -> EventsErased:
+    def erase(
+        self, link: bytes, partition: Partition, request: EraseEvents, now: Now
+    ) -> EventsErased:
         """Erase the next portion of the events that a request marks, and return what is left."""
         return erase_events(self._topics.by_partition[partition.number], request)
 
-    def set_retention(self, partition: Partition, request: SetRetention, now: Now) -> TopicView:
+    def set_retention(
+        self, link: bytes, partition: Partition, request: SetRetention, now: Now
+    ) -> TopicView:
         """Change a topic's retention, which creates the topic if necessary, and describe the topic.
 
         Raises:
@@ -254,7 +270,9 @@ class TopicRequests:
         has_age = head.stated == STATED_AGE or head.retention_ms != RETENTION_MS
         return STATED_AGE if request.retention_ms or has_age else STATED_SIZE
 
-    def unsubscribe(self, partition: Partition, request: Unsubscribe, now: Now) -> TopicView:
+    def unsubscribe(
+        self, link: bytes, partition: Partition, request: Unsubscribe, now: Now
+    ) -> TopicView:
         """Remove a subscription, if it still has `request.number`. Its started deliveries go on.
 
         Raises:
@@ -279,7 +297,7 @@ class TopicRequests:
         return self._view(topic)
 
     def await_subscription(
-        self, partition: Partition, request: AwaitSubscription, now: Now
+        self, link: bytes, partition: Partition, request: AwaitSubscription, now: Now
     ) -> TopicView | None:
         """Store a declared subscription and describe its topic, or return None if it is not known.
 

@@ -39,13 +39,14 @@ def rival(name, won, wait=0, state=None, way="put", prefix="claims/"):
 @pytest.fixture
 def claims(monkeypatch):
     """The claims that leaders have got, each with a way to read its register."""
-    made, claim = {}, version_claims.claim
+    made, claim = {}, version_claims.VersionClaims.claim
 
-    def note(retention, partition, request, now):
-        made[request] = lambda: retention.remembered(partition, f"claims/{request.name}")
-        return claim(retention, partition, request, now)
+    def note(self, link, partition, request, now):
+        retention = self._retention
+        made[request] = lambda: retention.remembered(partition.number, f"claims/{request.name}")
+        return claim(self, link, partition, request, now)
 
-    monkeypatch.setattr(version_claims, "claim", note)
+    monkeypatch.setattr(version_claims.VersionClaims, "claim", note)
     return made
 
 
