@@ -14,13 +14,15 @@ from protocols.machine import Now
 from protocols.tasks.actors.administration import ActorAdministration
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.channels import Channels
-from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.expiry import ActorExpiry
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.chains.answers import ChainAnswers
 from protocols.tasks.chains.cancels import ChainCancels
 from protocols.tasks.chains.open_work import OpenWork
 from protocols.tasks.context import Context, RunsAge
+from protocols.tasks.expiry.discarded import DiscardedRows
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.handlers.engine_requests import EngineRequests
 from protocols.tasks.handlers.forwarded_submissions import ForwardedSubmissions
 from protocols.tasks.handlers.lookup_handlers import LookupHandlers
@@ -223,9 +225,11 @@ class TaskLeader:
             announcements,
         )  # fmt: skip
         self.channels = Channels(context)
-        self.cleaning = Cleaning(context)
+        self.expiring = expiring = ExpiringValues(context)
+        self.discarded = discarded = DiscardedRows(context)
+        actor_expiry = ActorExpiry(context, discarded)
         self.mailboxes = Mailboxes(
-            context, pools, gate, self.versions, outcomes, self.attempts, self.cleaning,
+            context, pools, gate, self.versions, outcomes, self.attempts, actor_expiry,
             open_steps.end,
         )  # fmt: skip
         turn_steps = TurnSteps(context, gate, self.mailboxes)
@@ -257,10 +261,10 @@ class TaskLeader:
         )  # fmt: skip
         self.token_expiry = TokenExpiry(context)
         ledger = Ledger(context, gate, local)
-        self.reports = SpendingReports(context, gate, ledger, self.retention)
+        self.reports = SpendingReports(context, gate, ledger, expiring)
         self.budgets = Budgets(
             context, gate, registers, self.settlements, subtotals, self.attempts, self.submissions,
-            self.actor_calls, local, ledger, SharedBudgets(context, gate, self.retention),
+            self.actor_calls, local, ledger, SharedBudgets(context, gate, expiring),
         )  # fmt: skip
         self._extras = ExtraCosts(context, gate, ledger, registers, outcomes)
         permits = Permits(context, local, gate, registers)
@@ -269,7 +273,7 @@ class TaskLeader:
             self.settlements, subtotals, firing, cache, self.versions, self.mailboxes,
             self.actor_calls, self.deliveries, permits, self.kept_calls,
         )  # fmt: skip
-        self.register_rows = RegisterRows(context, self.retention, self.gatekeeper)
+        self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
         self.run_requests = RunRequests(context, self.versions, open_steps, forks, self.deliveries)
         self.shared = SharedChildren(context, outcomes, self.stopping, watches)
@@ -326,7 +330,7 @@ class TaskLeader:
             context, local, self.queries, self.all_questions, self.redrives
         )
         topic_requests = TopicRequests(
-            context, self.cleaning, self.topics, self.deliveries, self.retention
+            context, discarded, expiring, self.topics, self.deliveries, self.retention
         )
         token_requests = TokenRequests(context, keyring, trust, self.token_expiry)
         self.open_work = OpenWork(
@@ -335,7 +339,7 @@ class TaskLeader:
         )  # fmt: skip
         self.chain_cancels = ChainCancels(context, self.stopping, self.deliveries)
         self.chains = ChainAnswers(
-            context, self.cleaning, self.reactions, self.open_work, self.chain_cancels, board
+            context, discarded, self.reactions, self.open_work, self.chain_cancels, board
         )
         self.predecessors = Predecessors(gate, watches)
         offers = Offers(context, pools, reasons, announcements)
@@ -343,11 +347,11 @@ class TaskLeader:
         self.requests = table = RequestTable()
         EngineRequests(context, gate).add_requests(table)
         self.pause_replication.add_requests(table)
-        ActorAdministration(self.cleaning).add_requests(table)
+        ActorAdministration(actor_expiry).add_requests(table)
         topic_requests.add_requests(table)
-        ReactionRequests(context, self.cleaning, self.reactions).add_requests(table)
+        ReactionRequests(context, discarded, self.reactions).add_requests(table)
         JoinRequests(context, self.reactions, outcomes).add_requests(table)
-        VersionClaims(self.retention).add_requests(table)
+        VersionClaims(expiring).add_requests(table)
         token_requests.add_requests(table)
         tickets.add_requests(table)
         self.chains.add_requests(table)
@@ -375,8 +379,9 @@ class TaskLeader:
             absent, self.quoted, price_book, self.prices, self.records,
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
             self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
-            self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
-            self.topics, *feeders, self.retention, self.token_expiry, exclusion,
+            self.redrives, forks, self.indexer, discarded, expiring, self.mailboxes, actor_expiry,
+            self.versions, self.topics, self.deliveries, self.retention, self.reactions,
+            self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
             gate.space, self.pause_replication, self.chain_cancels, subtotals,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,

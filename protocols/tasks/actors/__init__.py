@@ -5,7 +5,7 @@ memory.py       reading and changing an actor's memory
 turn_steps.py   the steps that only turns have
 calls.py        calls from handlers, which usually live in another partition
 channels.py     the durable channels between partitions that carry these calls
-cleaning.py     expiry, and deleting memory in portions
+expiry.py       expiring idle actors
 
 Turns get their ids in `lifecycle/addressing.py`, and `rows/actor_rows.py` stores actors.
 """

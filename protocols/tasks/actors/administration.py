@@ -10,7 +10,7 @@ import msgspec
 from mesh.definitions.limits import SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.expiry import ActorExpiry
 from protocols.tasks.actors.memory import Entry, Memory
 from protocols.tasks.bounds import Address
 from protocols.tasks.messages import KeyField
@@ -125,8 +125,8 @@ class ActorDeleted(msgspec.Struct, frozen=True, array_like=True):
 class ActorAdministration:
     """Answers the requests to list, show and delete the actors of the partitions led here."""
 
-    def __init__(self, cleaning: Cleaning) -> None:
-        self._cleaning = cleaning
+    def __init__(self, expiry: ActorExpiry) -> None:
+        self._expiry = expiry
 
     def add_requests(self, table: RequestTable) -> None:
         """Have these requests answered."""
@@ -232,7 +232,7 @@ class ActorAdministration:
                 raise Refused("ActorBusy", f"{text}; try again")
             actors.forget_memory(actor)
             actors.put(address, actor)
-            self._cleaning.watch(actors, now)
+            self._expiry.actors_changed(partition, now)
         return ActorDeleted()
 
 

@@ -37,7 +37,7 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.expiry import ActorExpiry
 from protocols.tasks.actors.memory import Memory
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.causes import chains_in
@@ -96,7 +96,7 @@ class Mailboxes(Part):
         versions: Versions,
         outcomes: Outcomes,
         attempts: Attempts,
-        cleaning: Cleaning,
+        expiry: ActorExpiry,
         end_open_step: Callable[[Task, StepSnapshot, Now], None],
     ) -> None:
         self._store = context.store
@@ -106,7 +106,7 @@ class Mailboxes(Part):
         self._versions = versions
         self._outcomes = outcomes
         self._attempts = attempts
-        self._cleaning = cleaning
+        self._expiry = expiry
         self._end_open_step = end_open_step
         self._catalogue = context.catalogue
         self._timers: list[tuple[int, str]] = []
@@ -471,9 +471,9 @@ class Mailboxes(Part):
 
     def save(self, task: Task, actor: Actor, now: Now) -> None:
         """Write the changed record of a turn's actor to its partition, and schedule its expiry."""
-        actors = self._partitions.change(task.partition).actors
-        actors.put(turn_in(task).address, actor)
-        self._cleaning.watch(actors, now)
+        led = self._partitions.change(task.partition)
+        led.actors.put(turn_in(task).address, actor)
+        self._expiry.actors_changed(led, now)
 
     def _save_as_used(self, task: Task, actor: Actor, now: Now) -> None:
         # A turn may be months old, and its own expiry could delete what is now meant to be kept.

@@ -18,6 +18,7 @@ from protocols.errors import Refused
 from protocols.tasks.messages import NIL, MemoryOperation
 from protocols.tasks.rows.actor_rows import Actor, ActorRows, memory_prefix
 from protocols.tasks.rows.index import number_key
+from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.rows.tables import end_of
 from protocols.wire import encode
 
@@ -249,7 +250,7 @@ class Memory:
 
     def _replace(self, name: str, before: Entry, entry: Entry) -> None:
         actor = self._actor
-        actor.memory = actor.memory or self._actors.new_memory()
+        actor.memory = actor.memory or new_number(self._actors.rows)
         actor.revision += 1
         actor.size += entry.size - before.size
         if entry != before:

@@ -11,7 +11,6 @@ import msgspec
 from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.chain_messages import (
     FAILED_LIMIT,
     NOTICES_LIMIT,
@@ -43,6 +42,7 @@ from protocols.tasks.chain_messages import (
 from protocols.tasks.chains.cancels import ChainCancels
 from protocols.tasks.chains.open_work import Item, OpenWork
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.share import Share
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
@@ -83,7 +83,7 @@ class ChainAnswers:
     def __init__(
         self,
         context: LeaderContext,
-        cleaning: Cleaning,
+        discarded: DiscardedRows,
         reactions: Reactions,
         open_work: OpenWork,
         cancels: ChainCancels,
@@ -91,7 +91,7 @@ class ChainAnswers:
     ) -> None:
         self._leaders = context.leaders
         self._partitions = context.partitions
-        self._cleaning = cleaning
+        self._discarded = discarded
         self._reactions = reactions
         self._open_work = open_work
         self._cancels = cancels
@@ -313,7 +313,7 @@ class ChainAnswers:
         items, has_more = self._open_work.first(led, chain, 1, now)
         tally = led.chains.get(chain)
         if tally is not None and tally.mark is not None and TASK not in tally.open and items:
-            self._discard(led, led.chains.written_prefix(chain), now)
+            self._discarded.discard(led, led.chains.written_prefix(chain), now)
         elif items or has_more:
             raise Refused(
                 "NotEnded",
@@ -328,11 +328,7 @@ class ChainAnswers:
 
     def forget(self, led: Partition, chain: bytes, now: Now) -> None:
         """Delete all rows that a partition stores about a chain."""
-        self._discard(led, self._partitions.change(led.number).chains.forget(chain), now)
-
-    def _discard(self, led: Partition, prefix: bytes, now: Now) -> None:
-        led.actors.discard(prefix)
-        self._cleaning.watch(led.actors, now)
+        self._discarded.discard(led, self._partitions.change(led.number).chains.forget(chain), now)
 
 
 def _count(tally: Tally) -> int:

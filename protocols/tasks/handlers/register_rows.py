@@ -28,6 +28,7 @@ from mesh.definitions.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, Amount
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.limits.balances import Change, applied, balance_in
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.rates import has_passed
@@ -37,7 +38,6 @@ from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.routing.registers import RECEIPT_NS, decoded, partition_of_register
-from protocols.tasks.topics.retention import Retention
 from protocols.wire import encode
 
 CLOCK, RECEIPTS = "clock", "receipts/"
@@ -64,10 +64,10 @@ class RegisterRows(TimedPart):
     """
 
     def __init__(
-        self, context: LeaderContext, retention: Retention, gatekeeper: Gatekeeper
+        self, context: LeaderContext, expiring: ExpiringValues, gatekeeper: Gatekeeper
     ) -> None:
         self._gatekeeper = gatekeeper
-        self._retention = retention
+        self._expiring = expiring
         self._leaders = context.leaders
         self._partitions = context.partitions
         self._outbox = context.outbox
@@ -96,12 +96,12 @@ class RegisterRows(TimedPart):
         if message.number < receipt.number:
             return
         is_of_chain, time_ms = name.startswith(CHAINS), self._time_ms(partition, rows, now)
-        value = self._retention.remembered(partition, name) if is_of_chain else rows.get(name)
+        value = self._expiring.get(partition, name) if is_of_chain else rows.get(name)
         if message.number > receipt.number:
             receipt, value, is_write = self._outcome(partition, message, value, time_ms, now)
             if is_write:
                 if receipt.is_made and is_of_chain:
-                    self._retention.remember(partition, name, value, CHAIN_NS, now)
+                    self._expiring.put(partition, name, value, CHAIN_NS, now)
                     self._gatekeeper.register_changed(name)
                 elif receipt.is_made:
                     self._set(partition, name, value)
@@ -140,12 +140,12 @@ class RegisterRows(TimedPart):
 
     def _statements(self, partition: int, key: str) -> bytes | None:
         if key.startswith(CHAINS):
-            return self._retention.remembered(partition, f"statements to {key}")
+            return self._expiring.get(partition, f"statements to {key}")
         return self._partitions.by_number[partition].rows.get(_row_of_statements(key))
 
     def _store_statements(self, partition: int, key: str, value: bytes, now: Now) -> None:
         if key.startswith(CHAINS):
-            self._retention.remember(partition, f"statements to {key}", value, CHAIN_NS, now)
+            self._expiring.put(partition, f"statements to {key}", value, CHAIN_NS, now)
         else:
             self._partitions.change(partition).rows.changes[_row_of_statements(key)] = value
 

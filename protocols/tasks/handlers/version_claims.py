@@ -10,11 +10,11 @@ from typing import Annotated
 import msgspec
 
 from protocols.machine import SECOND_NS, Now
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.messages import TaskId
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.routing.registers import decoded
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.topics.retention import Retention
 from protocols.wire import CountField, encode
 
 CLAIM_NS = 3600 * SECOND_NS
@@ -46,8 +46,8 @@ class ClaimVersion(msgspec.Struct, frozen=True, array_like=True, tag="claims.cla
 class VersionClaims:
     """Decides the claims whose registers are in the partitions that are led here."""
 
-    def __init__(self, retention: Retention) -> None:
-        self._retention = retention
+    def __init__(self, expiring: ExpiringValues) -> None:
+        self._expiring = expiring
 
     def add_requests(self, table: RequestTable) -> None:
         """Have these requests answered."""
@@ -60,7 +60,7 @@ class VersionClaims:
         holder. If a later attempt at the requester's own task holds it, that attempt keeps it.
         """
         name, by = f"claims/{request.name}", request.by
-        stored = self._retention.remembered(partition.number, name)
+        stored = self._expiring.get(partition.number, name)
         holder: Claimant | None = decoded(stored, Claimant, None)
         if holder is not None and holder != request.replaces:
             # A later attempt is stored, so that a rival that saw the run ended before a redrive
@@ -68,5 +68,5 @@ class VersionClaims:
             is_repeat = holder.task == by.task and holder.attempt >= by.attempt
             if holder.run != by.run or is_repeat:
                 return holder
-        self._retention.remember(partition.number, name, encode(by), CLAIM_NS, now)
+        self._expiring.put(partition.number, name, encode(by), CLAIM_NS, now)
         return by

@@ -16,11 +16,11 @@ from mesh.definitions.limits import BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import RUN_ACCOUNTS, Amounts, Budget, plus
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.limits.balances import Balance, Change, applied, balance_in, stamped
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import Task
-from protocols.tasks.topics.retention import Retention
 from protocols.wire import encode
 
 CHAIN_NS = 90 * 86_400 * SECOND_NS
@@ -34,10 +34,10 @@ class SharedBudgets:
         time_ms: The wall-clock time at which the budgets were last checked.
     """
 
-    def __init__(self, context: LeaderContext, gate: Gate, retention: Retention) -> None:
+    def __init__(self, context: LeaderContext, gate: Gate, expiring: ExpiringValues) -> None:
         self._partitions = context.partitions
         self._gate = gate
-        self._retention = retention
+        self._expiring = expiring
         self.time_ms = 0
 
     def balance(self, payer: Task) -> Balance:
@@ -58,7 +58,7 @@ class SharedBudgets:
         name, balance = _name_of(payer), self._stored(payer) or self.balance(payer)
         changed_ms = stamped(balance.changed_ms, balance.held, now.wall_ns // MILLISECOND_NS)
         value = encode(replace(balance, raised=payer.account.raised, changed_ms=changed_ms))
-        self._retention.remember(payer.partition, BUDGETS_PREFIX + name, value, CHAIN_NS, now)
+        self._expiring.put(payer.partition, BUDGETS_PREFIX + name, value, CHAIN_NS, now)
         self._gate.note(payer, has_register=True)
         return Budget(budget.limits, False, name, is_undoing=budget.is_undoing)
 
@@ -68,12 +68,12 @@ class SharedBudgets:
             after, _ = applied(before, replace(change, raised=payer.account.raised), self.time_ms)
             changed_ms = stamped(after.changed_ms, held, self.time_ms)
             value = encode(replace(after, held=plus(after.held, held), changed_ms=changed_ms))
-            self._retention.revise(payer.partition, BUDGETS_PREFIX + _name_of(payer), value)
+            self._expiring.revise(payer.partition, BUDGETS_PREFIX + _name_of(payer), value)
 
     def _stored(self, payer: Task) -> Balance | None:
         if not (payer.account.has_register and payer.partition in self._partitions.by_number):
             return None
-        value = self._retention.remembered(payer.partition, BUDGETS_PREFIX + _name_of(payer))
+        value = self._expiring.get(payer.partition, BUDGETS_PREFIX + _name_of(payer))
         return None if value is None else balance_in(value)
 
 

@@ -21,6 +21,7 @@ from mesh.definitions.extra_costs import NO_EXTRAS, Extras, with_counts
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.limits.ledger import Ledger
 from protocols.tasks.messages import ANY_PARTITION, SpendingAck, SpendingReport
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
@@ -32,7 +33,6 @@ from protocols.tasks.rows.chain_rows import VOTERS, detail_key
 from protocols.tasks.state.bills import bills_of, owes_report, payer_of, totals_of
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import FINISHED, LEFT, WAITING, Task
-from protocols.tasks.topics.retention import Retention
 from protocols.wire import encode
 
 PACE = Pace(500 * MILLISECOND_NS, 4 * SECOND_NS)
@@ -58,7 +58,7 @@ class SpendingReports(Part):
     """Sends a leader's spending reports to paying runs, and charges the reports it receives."""
 
     def __init__(
-        self, context: LeaderContext, gate: Gate, ledger: Ledger, retention: Retention
+        self, context: LeaderContext, gate: Gate, ledger: Ledger, expiring: ExpiringValues
     ) -> None:
         self._runs_age = context.runs_age
         self._leaders = context.leaders
@@ -67,7 +67,7 @@ class SpendingReports(Part):
         self._outbox = context.outbox
         self._gate = gate
         self._ledger = ledger
-        self._retention = retention
+        self._expiring = expiring
         self._resender: Resender[_Owed] = Resender(context.leaders, context.outbox)
         self._owed: dict[str, _Owed] = {}
         self._held: dict[int, tuple[int, list[tuple[bytes, SpendingReport]]]] = {}
@@ -171,7 +171,7 @@ class SpendingReports(Part):
         number, name = report.partition, f"spent by {report.spender}"
         if not self._partitions.page_in_ancestors(report.payer, number, now, can_wait=True):
             return
-        stored, row = self._retention.remembered(number, name), self._row_in_chain(report)
+        stored, row = self._expiring.get(number, name), self._row_in_chain(report)
         is_remembered = stored is not None
         if row and not is_remembered:
             stored = self._partitions.by_number[number].rows.get(row)
@@ -180,7 +180,7 @@ class SpendingReports(Part):
             if row and cost_in(after[0]) == NOTHING and not is_remembered:
                 self._partitions.change(number).rows.changes[row] = encode(after)
             else:
-                self._retention.remember(number, name, encode(after), self._receipt_ns, now)
+                self._expiring.put(number, name, encode(after), self._receipt_ns, now)
             counted, unbilled = map(minus, after, before)
             spent = tuple(map(sub, counted, unbilled))
             if report.bills is not None:
@@ -199,11 +199,11 @@ class SpendingReports(Part):
     ) -> None:
         """Enter a sender's new extras, whose cost its other totals have included."""
         number, name = report.partition, f"extras of {report.spender}"
-        stored = decoded(self._retention.remembered(number, name), Extras, NO_EXTRAS)
+        stored = decoded(self._expiring.get(number, name), Extras, NO_EXTRAS)
         before = stored.plus(known.since(stored))
         if (more := totals.since(before)) == NO_EXTRAS:
             return
-        self._retention.remember(number, name, encode(before.plus(more)), self._receipt_ns, now)
+        self._expiring.put(number, name, encode(before.plus(more)), self._receipt_ns, now)
         if report.bills is not None:
             self._partitions.change(number).bills.add(report.bills, NOTHING, more.unpriced)
         if (payer := self._store.tasks.get(report.payer)) is not None:

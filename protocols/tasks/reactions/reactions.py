@@ -106,6 +106,7 @@ from protocols.tasks.reactions.waits import (
 from protocols.tasks.rows.chain_rows import failure_of
 from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
+from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.skill_specs import reactions_in
 from protocols.tasks.skills.declarations import NO_CLASH
 from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, Task, steps_of
@@ -297,7 +298,7 @@ class Reactions(Feeder[Share]):
             led = self._partitions.change(partition)
             is_new_filter = terms.where and (share is None or share.terms.where != terms.where)
             if share is None:
-                progress = ReactionProgress(led.actors.new_memory(), skill)
+                progress = ReactionProgress(new_number(led.rows), skill)
                 share = Share(
                     partition, led.rows, led.chains, progress, now.monotonic_ns, terms, origin
                 )

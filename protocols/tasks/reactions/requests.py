@@ -10,9 +10,9 @@ from mesh.definitions.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import VECTOR_BYTES_LIMIT
-from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.chain_messages import Partitions
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.reactions.dropped_work import trouble_of
 from protocols.tasks.reactions.failures import handle_again, why_not_retried
 from protocols.tasks.reactions.reactions import Reactions
@@ -149,10 +149,12 @@ class ShareList(msgspec.Struct, frozen=True, array_like=True):
 class ReactionRequests:
     """Answers the requests to list, remove and retry reactions in the partitions led here."""
 
-    def __init__(self, context: LeaderContext, cleaning: Cleaning, reactions: Reactions) -> None:
+    def __init__(
+        self, context: LeaderContext, discarded: DiscardedRows, reactions: Reactions
+    ) -> None:
         self._partitions = context.partitions
         self._catalogue = context.catalogue
-        self._cleaning = cleaning
+        self._discarded = discarded
         self._reactions = reactions
 
     def add_requests(self, table: RequestTable) -> None:
@@ -246,8 +248,7 @@ class ReactionRequests:
         share = next((each for each in shares if each.terms.name == request.name), None)
         if share is not None and share.progress.number == request.number:
             share.delete()
-            partition.actors.discard(share.prefix)
-            self._cleaning.watch(partition.actors, now)
+            self._discarded.discard(partition, share.prefix, now)
             self._reactions.forget([share])
             self._reactions.hosts_changed(now)  # Another one may have waited for its place.
         return self.list_reactions(link, partition, ListReactions(), now)

@@ -4,8 +4,6 @@ r"""The rows in which a partition keeps its actors; see docs/reference/formats.m
     Q/HASH\0TICKET       the id of a turn that waits for the actor's key
     E/TIME ADDRESS       an actor that may have expired by that time
     M/NUMBER ...         an actor's memory (`actors/memory.py`)
-    N/                   the last number that a memory was given
-    G/PREFIX             the rows with this prefix are no longer used, and are being deleted
 
 An actor without memory and without unfinished turns has no row at all.
 """
@@ -18,11 +16,11 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Address
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
+from protocols.tasks.rows.prefixes import mark_discarded
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.wire import encode
 
 ACTORS, MAILBOXES, EXPIRIES, MEMORIES = b"A/", b"Q/", b"E/", b"M/"
-LAST_MEMORY, GARBAGE = b"N/", b"G/"
 
 
 class Actor(msgspec.Struct, array_like=True):
@@ -68,12 +66,14 @@ class ActorRows:
     """Reads and writes the rows of one partition's actors, their mailboxes and their expiries.
 
     Attributes:
-        cleaning_wall_ns: From when there may be something to expire or delete.
+        new_expiry_wall_ns: The earliest expiry that was set since `ActorExpiry` last looked.
+        has_discarded: Whether rows have been discarded since then.
     """
 
     def __init__(self, rows: PartitionRows) -> None:
         self.rows = rows
-        self.cleaning_wall_ns = NEVER
+        self.new_expiry_wall_ns = NEVER
+        self.has_discarded = False
 
     def get(self, address: Address) -> Actor:
         """Return an actor, which is new if it has no row."""
@@ -95,7 +95,7 @@ class ActorRows:
             if time:
                 self.rows.changes[EXPIRIES + number_key(time) + _key_of(address)] = value
         actor.expiry_wall_ns = wall
-        self.cleaning_wall_ns = min(self.cleaning_wall_ns, wall or NEVER)
+        self.new_expiry_wall_ns = min(self.new_expiry_wall_ns, wall or NEVER)
 
     def expiries(self, most: int) -> list[tuple[int, Address]]:
         """Return the actors that are to be checked for expiry next, and when."""
@@ -118,12 +118,6 @@ class ActorRows:
         """Return the ids of the first turns in a mailbox."""
         return [task.decode() for _, task in self.rows.first(_mailbox(address), most)]
 
-    def new_memory(self) -> int:
-        """Allocate a number for an actor's memory that this partition has never used."""
-        number = int(self.rows.get(LAST_MEMORY) or b"0", 16) + 1
-        self.rows.changes[LAST_MEMORY] = number_key(number)
-        return number
-
     def forget_memory(self, actor: Actor) -> None:
         """Empty an actor's memory at once, whatever its size. The caller stores the actor."""
         if actor.memory:
@@ -132,8 +126,8 @@ class ActorRows:
 
     def discard(self, prefix: bytes) -> None:
         """Have all rows with a prefix deleted in the background."""
-        self.rows.changes[GARBAGE + prefix] = b""
-        self.cleaning_wall_ns = 0
+        mark_discarded(self.rows, prefix)
+        self.has_discarded = True
 
 
 def memory_prefix(actor: Actor) -> bytes:

@@ -158,7 +158,7 @@ class TokenRequests:
             partition.rows.changes[DESCRIPTIONS + token.id.encode()] = request.proof[
                 :-SIGNATURE_BYTES
             ]
-            self._token_expiry.add(partition.number, token.id, token.claims.expiry, now)
+            self._token_expiry.add(partition, token.id, token.claims.expiry, now)
         return Standings({token.id: Standing(_state_of(partition, token.id))})
 
     def change(

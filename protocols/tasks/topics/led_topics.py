@@ -19,6 +19,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import SubscriptionTerms
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.parts import Part
+from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.skills.declarations import NO_CLASH, Clash
 from protocols.tasks.topics.log import (
     TOPICS,
@@ -172,7 +173,7 @@ class LedTopics(Part):
                 f"its partition has {count} already; remove unused ones with `mesh topics rm`",
             )
         log, start_ms = topic.log, terms.start_ms
-        progress = Progress(self._partitions.change(partition).actors.new_memory(), "", 0)
+        progress = Progress(new_number(self._partitions.change(partition).rows), "", 0)
         if start_ms is None or start_ms * MILLISECOND_NS > now.wall_ns:
             progress.cursor, progress.start_ms = log.head.end, start_ms or 0
         else:

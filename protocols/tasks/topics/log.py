@@ -2,12 +2,10 @@ r"""The log of one topic; see docs/reference/formats.md.
 
     T/TOPIC            a `LogHead`
     L/TOPIC\0OFFSET    an `Event`
-    K/HASH             the offset and the digest of the event that has an id, or a chain's account
-    X/TIME HASH        the hashes of the ids that are forgotten at that time
 
-Ids are kept apart from events, so a short retention does not let a retry publish again.
-
-With each id the leader stores a digest of the key and the data, to tell a retry from a mistake.
+Ids are expiring values (`tasks/expiry/values.py`). They are kept apart from events, so a short
+retention does not let a retry publish again. With each id the leader stores the event's offset, and
+a digest of its key and data, to tell a retry from a mistake.
 
 `ctx.publish` sends its request, and then records the answer as a step. If the attempt is lost in
 between, the next one repeats the request under the same id. That is why the ids of handlers are
@@ -16,19 +14,18 @@ again sooner, so the ids that such a task generates include the time of its acce
 """
 
 from bisect import bisect_left
-from hashlib import blake2b
 
 import msgspec
 
 from protocols.tasks.bounds import ActorPrefixes
+from protocols.tasks.expiry.values import VALUES, expire_at, hash_of
 from protocols.tasks.ids import partition_of_name
 from protocols.tasks.messages import NIL
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.wire import encode
 
-TOPICS, EVENTS, IDS, ID_EXPIRIES = b"T/", b"L/", b"K/", b"X/"
-HASH_LENGTH = 32
+TOPICS, EVENTS = b"T/", b"L/"
 DAY_MS = 86_400_000
 RETENTION_MS, RETENTION_BYTES = 7 * DAY_MS, 1_000_000_000
 STATED_SIZE, STATED_AGE = 1, 2
@@ -115,7 +112,7 @@ class Log:
 
     def find(self, event_id: str) -> tuple[int, bytes] | None:
         """Return the offset and the digest of the event with an id, if that id is remembered."""
-        value = self.rows.get(IDS + self._hash_of(event_id))
+        value = self.rows.get(VALUES + self._hash_of(event_id))
         return None if value is None else _identity.decode(value)
 
     def append(self, events: list[tuple[Event, bytes]], ids_until_wall_ns: int) -> None:
@@ -128,10 +125,10 @@ class Log:
             head.latest_ms = max(head.latest_ms, event.time_ms)
             value = encode(msgspec.structs.replace(event, latest_ms=head.latest_ms))
             changes[self._prefix + number_key(head.end)] = value
-            changes[IDS + hashed] = encode((head.end, digest))
+            changes[VALUES + hashed] = encode((head.end, digest))
             head.end += 1
             head.size += len(value)
-        changes[ID_EXPIRIES + number_key(ids_until_wall_ns) + hashes[0]] = b"".join(hashes)
+        expire_at(self.rows, hashes, ids_until_wall_ns)
 
     def erase(self, offset: int) -> None:
         """Erase an event's content, and keep only its offset and its times."""
@@ -152,11 +149,6 @@ class Log:
 
     def _hash_of(self, event_id: str) -> bytes:
         return hash_of(f"{self.topic}\0{event_id}")
-
-
-def hash_of(text: str) -> bytes:
-    """Return what stands for an id or a key in the key of a row."""
-    return blake2b(text.encode(), digest_size=HASH_LENGTH // 2).hexdigest().encode()
 
 
 def partition_of_topic(topic: str, count: int) -> int:

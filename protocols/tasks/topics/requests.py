@@ -17,16 +17,18 @@ from mesh.definitions.topic_format import (
 )
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
 from protocols.tasks.causes import chains_in, follows_topic
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.expiry.discarded import DiscardedRows
+from protocols.tasks.expiry.values import ExpiringValues, hash_of
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.chain_rows import EVENT
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.topics.deliveries import Deliveries, fields_decoder
@@ -39,7 +41,6 @@ from protocols.tasks.topics.log import (
     STATED_SIZE,
     Event,
     LogHead,
-    hash_of,
 )
 from protocols.tasks.topics.retention import Retention
 from protocols.tasks.topics.subscription import Progress
@@ -147,13 +148,15 @@ class TopicRequests:
     def __init__(
         self,
         context: LeaderContext,
-        cleaning: Cleaning,
+        discarded: DiscardedRows,
+        expiring: ExpiringValues,
         topics: LedTopics,
         deliveries: Deliveries,
         retention: Retention,
     ) -> None:
         self._leaders = context.leaders
-        self._cleaning = cleaning
+        self._discarded = discarded
+        self._expiring = expiring
         self._topics = topics
         self._deliveries = deliveries
         self._retention = retention
@@ -218,7 +221,7 @@ class TopicRequests:
             log.append(new, ids_until)
             _skip_early(topic, time_ms)
             self._topics.save(partition.number, topic)
-            self._retention.watch(partition.number, ids_until, now)
+            self._expiring.watch(partition.number, ids_until, now)
             self._retention.watch_topic(partition.number, topic, now)
             self._deliveries.touch(topic.subscriptions.values())
         return Published(tuple([known[event.id][0] for event in request.events]))
@@ -259,7 +262,7 @@ class TopicRequests:
                 raise Refused("Conflict", text)
             self._topics.require_room(partition.number, request.topic)
             head.retention_ms, head.retention_bytes, head.stated = age, size, stated
-            head.revision = partition.actors.new_memory()
+            head.revision = new_number(partition.rows)
             self._topics.save(partition.number, topic)
             self._retention.watch_topic(partition.number, topic, now)
         return self._view(topic)
@@ -289,8 +292,7 @@ class TopicRequests:
                     "`mesh reload --all` first",
                 )
             topic.subscriptions.pop(request.name).delete()
-            partition.actors.discard(found.prefix)
-            self._cleaning.watch(partition.actors, now)
+            self._discarded.discard(partition, found.prefix, now)
             self._topics.save(partition.number, topic)
             self._retention.watch_topic(partition.number, topic, now)
             self._deliveries.hosts_changed(now)  # Another one may have waited for its place.

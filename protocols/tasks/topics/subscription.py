@@ -22,9 +22,10 @@ cursor passes any number of them, and a slow key blocks no other.
 import msgspec
 
 from mesh.definitions.topic_format import Missed
+from protocols.tasks.expiry.values import hash_of
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.owners import Owners
-from protocols.tasks.topics.log import Event, Log, hash_of
+from protocols.tasks.topics.log import Event, Log
 from protocols.wire import encode
 
 SUBSCRIPTIONS, WAITING = b"S/", b"W/"

@@ -9,9 +9,10 @@ import msgspec
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.actors.channels import OUTGOING
-from protocols.tasks.rows.actor_rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
+from protocols.tasks.rows.actor_rows import ACTORS, EXPIRIES, MAILBOXES, MEMORIES
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.owners import OWNERS
+from protocols.tasks.rows.prefixes import GARBAGE
 from protocols.tasks.topics.subscription import WAITING
 from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.peer import SimulatedPeer

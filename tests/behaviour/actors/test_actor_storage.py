@@ -6,7 +6,8 @@ from mesh import Agent, Context, TaskFailed
 from mesh.core.settings import CoreSettings
 from mesh.definitions.limits import DEFERRED_STEPS
 from mesh.testing import LocalMesh
-from protocols.tasks.actors import calls, cleaning, mailboxes, memory
+from protocols.tasks.actors import calls, mailboxes, memory
+from protocols.tasks.expiry import discarded
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows.rows import PartitionRows
 from simulations.world.replica_disks import image_of, replicas_in
@@ -134,7 +135,7 @@ def test_an_append_to_a_long_list_changes_two_rows_of_the_memory(mesh, commits):
 
 
 def test_deleted_lists_and_expired_actors_leave_the_disks_in_portions(mesh, commits):
-    mesh.client.call("fill", name="a", count=2 * cleaning.ROWS_PER_STEP + 1)
+    mesh.client.call("fill", name="a", count=2 * discarded.ROWS_PER_STEP + 1)
     commits.clear()
     mesh.client.call("fill", name="a", count=2, anew=True)
     for peer in mesh.peers:
@@ -144,7 +145,7 @@ def test_deleted_lists_and_expired_actors_leave_the_disks_in_portions(mesh, comm
     mesh.run(20)
     assert mesh.client.call("items", name="a") == [0, 1]
     assert len(keys_on_disks(mesh, b"M/")) == 3
-    assert max(map(len, memory_changes(commits))) == cleaning.ROWS_PER_STEP
+    assert max(map(len, memory_changes(commits))) == discarded.ROWS_PER_STEP
     mesh.run(100)
     assert not keys_on_disks(mesh, b"A/", b"Q/", b"E/", b"M/", b"G/")
 

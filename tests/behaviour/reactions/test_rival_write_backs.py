@@ -42,8 +42,7 @@ def claims(monkeypatch):
     made, claim = {}, version_claims.VersionClaims.claim
 
     def note(self, link, partition, request, now):
-        retention = self._retention
-        made[request] = lambda: retention.remembered(partition.number, f"claims/{request.name}")
+        made[request] = lambda: self._expiring.get(partition.number, f"claims/{request.name}")
         return claim(self, link, partition, request, now)
 
     monkeypatch.setattr(version_claims.VersionClaims, "claim", note)

@@ -82,7 +82,7 @@ def test_a_leader_records_only_signed_tokens_of_its_own_partition(mesh):
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_expired_tokens_leave_no_rows_and_cannot_be_recorded_again(mesh, monkeypatch, is_restarted):
     monkeypatch.setattr(expiry, "TOKENS_PER_STEP", 2)
-    monkeypatch.setattr(expiry, "SWEEP_NS", 10 * SECOND_NS)
+    monkeypatch.setattr(expiry.TokenExpiry, "pause_ns", 10 * SECOND_NS)
     lasting = mesh.client.tokens.create("web", skills="*")
     mesh.run(2)
     before = mesh.token_rows()

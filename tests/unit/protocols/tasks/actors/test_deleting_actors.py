@@ -6,10 +6,11 @@ from protocols.machine import SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.storage.store import Change
 from protocols.tasks.actors.administration import DeleteActor
-from protocols.tasks.actors.cleaning import ROWS_PER_STEP
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
-from protocols.tasks.rows.actor_rows import ACTORS, GARBAGE, MEMORIES, Actor, memory_prefix
+from protocols.tasks.expiry.discarded import ROWS_PER_STEP
+from protocols.tasks.rows.actor_rows import ACTORS, MEMORIES, Actor, memory_prefix
+from protocols.tasks.rows.prefixes import GARBAGE
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded
 
