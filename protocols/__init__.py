@@ -1,7 +1,8 @@
 """The mesh's protocols: pure state machines that know nothing of sockets, disks or clocks.
 
-Each subpackage is one protocol, independent of the others; `machine.py` is the
-interface that all of them implement, `effects.py` what they may ask for.
+A subpackage is either a protocol, which is independent of the others, or a feature that is built on
+the task engine. `machine.py` is the interface that all protocols implement, `effects.py` what they
+may ask for, and `features` lists the features.
 """
 
 from pkgutil import extend_path

@@ -31,7 +31,7 @@ from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.reactions.share import restored_row
 from protocols.tasks.rows.tables import Row, register_row
-from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
+from protocols.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import GENESIS, TOKENS_PER_MS
 from protocols.voting.electorate import EXPECTED_KEY
 from protocols.wire import encode

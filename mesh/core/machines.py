@@ -25,6 +25,7 @@ from protocols.backups import Backups
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blobs.blobs import Blobs
 from protocols.event_search import EventSearch
+from protocols.features import attach_features
 from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
@@ -129,6 +130,7 @@ def make_machines(
             compile_schema,
             trust,
             rows,
+            attach_features,
             version,
             standby,
             board.catch_up,

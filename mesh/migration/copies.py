@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from mesh.core.schemas import compile_schema
 from mesh.migration.old_records import Reader, TasksCopiedRecorded
+from protocols.features import attach_features
 from protocols.identity import Ed25519Keyring
 from protocols.machine import Now
 from protocols.tasks.parameters import NEVER, TaskParameters
@@ -77,7 +78,10 @@ def restore(records: Sequence[msgspec.Struct], peer: bytes, reader: Reader, now:
 
 def _restored(records: Iterable[msgspec.Struct], now: Now) -> Tasks | None:
     keyring, rng = Ed25519Keyring(NOBODY, NOBODY), random.Random(0)
-    machine = Tasks(keyring, 1, KEEP_ALL, rng, compile_schema, Trust(NOBODY), leads_nothing)
+    trust = Trust(NOBODY)
+    machine = Tasks(
+        keyring, 1, KEEP_ALL, rng, compile_schema, trust, leads_nothing, attach_features
+    )
     try:
         machine.restore(records, now)
     except (AssertionError, LookupError, ValueError):

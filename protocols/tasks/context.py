@@ -9,6 +9,7 @@ cannot take it. Nor does the worker, which must know nothing of the leader's tas
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from protocols.tasks.hooks import Hooks
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.routing.leaders import Leaders
@@ -41,6 +42,7 @@ class Context(Generic[Outbox]):
         partitions: The partitions that this peer leads.
         catalogue: The skills, and the members that host them.
         leaders: Who leads each partition.
+        hooks: What the features have attached.
         outbox: Collects the effects of an input.
     """
 
@@ -52,6 +54,7 @@ class Context(Generic[Outbox]):
     partitions: LedPartitions
     catalogue: Catalogue
     leaders: Leaders
+    hooks: Hooks
     outbox: Outbox
 
     def for_clients(self, outbox: TaskOutbox) -> "ClientContext":

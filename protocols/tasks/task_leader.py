@@ -30,6 +30,7 @@ from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
 from protocols.tasks.handlers.version_claims import VersionClaims
+from protocols.tasks.hooks import Hooks
 from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
@@ -101,7 +102,6 @@ from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.reactions.joins import JoinRequests
 from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.reactions.requests import ReactionRequests
-from protocols.tasks.request_table import RequestTable
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
@@ -120,8 +120,6 @@ from protocols.tasks.state.timers import Timers
 from protocols.tasks.takers.offers import Offers
 from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.takers.tickets import Tickets
-from protocols.tasks.tokens.expiry import TokenExpiry
-from protocols.tasks.tokens.requests import TokenRequests
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.requests import TopicRequests
@@ -163,6 +161,7 @@ class TaskLeader:
         self.peer = me = keyring.peer
         self.outbox = outbox
         drawn = rng.getrandbits(64)
+        hooks = Hooks()
         shelves = Shelves(parameters)
         self.store = store = ResidentTasks(parameters, outbox.changed, shelves)
         self.questions = Questions(store, outbox)
@@ -170,7 +169,7 @@ class TaskLeader:
         self.context = context = Context(
             me=me, parameters=parameters, version=version, store=store, partitions=partitions,
             catalogue=catalogue, leaders=leaders, outbox=outbox,
-            runs_age=RunsAge(parameters.runs_age_ns),
+            runs_age=RunsAge(parameters.runs_age_ns), hooks=hooks,
         )  # fmt: skip
         self.backlog = Backlog(context)
         self.watchers = ResultWatchers(context)
@@ -259,7 +258,6 @@ class TaskLeader:
             context, pools, gate, self.versions, self.attempts, self.submissions, self.topics,
             self.reactions, self.retention,
         )  # fmt: skip
-        self.token_expiry = TokenExpiry(context)
         ledger = Ledger(context, gate, local)
         self.reports = SpendingReports(context, gate, ledger, expiring)
         self.budgets = Budgets(
@@ -332,7 +330,6 @@ class TaskLeader:
         topic_requests = TopicRequests(
             context, discarded, expiring, self.topics, self.deliveries, self.retention
         )
-        token_requests = TokenRequests(context, keyring, trust, self.token_expiry)
         self.open_work = OpenWork(
             context, gate.lingering, self.channels, reasons, self.reactions, self.topics,
             self.deliveries,
@@ -344,7 +341,7 @@ class TaskLeader:
         self.predecessors = Predecessors(gate, watches)
         offers = Offers(context, pools, reasons, announcements)
         tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
-        self.requests = table = RequestTable()
+        table = hooks.requests
         EngineRequests(context, gate).add_requests(table)
         self.pause_replication.add_requests(table)
         ActorAdministration(actor_expiry).add_requests(table)
@@ -352,10 +349,9 @@ class TaskLeader:
         ReactionRequests(context, discarded, self.reactions).add_requests(table)
         JoinRequests(context, self.reactions, outcomes).add_requests(table)
         VersionClaims(expiring).add_requests(table)
-        token_requests.add_requests(table)
         tickets.add_requests(table)
         self.chains.add_requests(table)
-        self.partition_handlers = PartitionHandlers(context, table)
+        self.partition_handlers = PartitionHandlers(context)
 
         # The upcalls: these parts call one that is built on top of them.
         partitions.load_family = self.loader.page_in
@@ -375,20 +371,22 @@ class TaskLeader:
         self.gatekeeper.is_unblocked = self.predecessors.admits
         self.pager.is_needed = self.redrives.need
 
-        self.parts: tuple[Part, ...] = (
-            absent, self.quoted, price_book, self.prices, self.records,
-            self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
-            self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
-            self.redrives, forks, self.indexer, discarded, expiring, self.mailboxes, actor_expiry,
-            self.versions, self.topics, self.deliveries, self.retention, self.reactions,
-            self.token_expiry, exclusion,
-            self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            gate.space, self.pause_replication, self.chain_cancels, subtotals,
+        self.first_parts: tuple[Part, ...] = (
+            absent, self.quoted, price_book, self.prices, self.records, self.task_timers,
+            open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
+            local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
+            self.indexer, discarded, expiring, self.mailboxes, actor_expiry, self.versions,
+            self.topics, self.deliveries, self.retention, self.reactions,
+        )  # fmt: skip
+        """The parts that are notified before those of the features, in this order."""
+        self.last_parts: tuple[Part, ...] = (
+            exclusion, self.stopping, promotion, self.interrupted, self.consequences,
+            self.gatekeeper, gate.space, self.pause_replication, self.chain_cancels, subtotals,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
             self.shared, self.strays, self.reports, self.kept_calls, self.predecessors,
         )  # fmt: skip
-        """The parts that are notified, in this order."""
+        """Those that are notified after them."""
 
     def retain_runs(self, others_ns: int) -> None:
         """Keep ended runs for this peer's retention, or for that of the others if it is longer."""

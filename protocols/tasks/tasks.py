@@ -54,6 +54,7 @@ from protocols.tasks.bounds import ActorTerms, ReactionTerms
 from protocols.tasks.chain_messages import ChainStirred, ChainsTold, ChainsWanted
 from protocols.tasks.chains.expiry import ChainExpiry
 from protocols.tasks.chains.waits import ChainWaits
+from protocols.tasks.engine import Engine
 from protocols.tasks.events import (
     BreakerView,
     RosterReceived,
@@ -135,6 +136,7 @@ class Tasks:
         compile_schema: Compile,
         trust: Trust,
         rows: RowsOf,
+        attach_features: Callable[[Engine], None],
         version: ActiveVersion | None = None,
         standby_has: StandbyHas = lambda partition, keys: None,
         copy: BoardCopy | None = None,
@@ -155,6 +157,7 @@ class Tasks:
                 what is wrong and where. It raises ValueError for an invalid schema.
             trust: who may vouch for peers that answer questions, and who has been revoked.
             rows: reads the partitions that this peer leads.
+            attach_features: builds the features, and adds them to the engine's hooks.
             version: the mesh version, by default the newest.
             standby_has: reads the replicas of partitions whose only voter is another peer.
             copy: says how far this peer's copy of the blackboard is.
@@ -211,11 +214,16 @@ class Tasks:
         leader.chain_cancels.complete = self._chain_waits.complete_cancel
         chain_expiry = ChainExpiry(context, leader.open_work, leader.chains, self._chain_waits)
         leader.partitions.watch_chains = chain_expiry.watch
+        engine = Engine(
+            context=context, keyring=keyring, trust=trust,
+        )  # fmt: skip
+        attach_features(engine)
         self._parts.register(
-            catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
-            self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
-            self._requests, self._surveys, self._submissions, self._imports, self._quoting,
-            chain_expiry, self._chain_waits, self._late_costs, self._agent_breakers,
+            catalogue, self._worker, self._failover, *leader.first_parts, *context.hooks.parts,
+            *leader.last_parts, self._board_claims, self._step_client, self._cache, self._streams,
+            leaders, watches, self._lookups, self._requests, self._surveys, self._submissions,
+            self._imports, self._quoting, chain_expiry, self._chain_waits, self._late_costs,
+            self._agent_breakers,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -225,14 +233,14 @@ class Tasks:
             reactions=leader.reactions, reports=leader.reports, predecessors=leader.predecessors,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
-            watchers=leader.watchers, dispatcher=leader.dispatcher,
-            exclusion=leader.exclusion, promotion=leader.promotion, versions=leader.versions,
-            unloading=leader.unloading, channels=leader.channels, kept_calls=leader.kept_calls,
-            partitions=leader.partitions, backlog=leader.backlog, attempts=leader.attempts,
-            liveness=leader.liveness, commit_outbox=leader.outbox, me=me, catalogue=catalogue,
-            watches=watches, submissions=self._submissions,
-            imports=self._imports, worker=self._worker, board_claims=self._board_claims,
-            outbox=outbox, count_local_tasks=leader.local.count_open,
+            watchers=leader.watchers, dispatcher=leader.dispatcher, exclusion=leader.exclusion,
+            promotion=leader.promotion, versions=leader.versions, unloading=leader.unloading,
+            channels=leader.channels, kept_calls=leader.kept_calls, partitions=leader.partitions,
+            backlog=leader.backlog, attempts=leader.attempts, liveness=leader.liveness,
+            commit_outbox=leader.outbox, me=me, catalogue=catalogue, watches=watches,
+            submissions=self._submissions, imports=self._imports, worker=self._worker,
+            board_claims=self._board_claims, outbox=outbox,
+            count_local_tasks=leader.local.count_open,
         )  # fmt: skip
 
     def await_join(self) -> None:

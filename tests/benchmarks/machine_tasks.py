@@ -20,6 +20,7 @@ import msgspec
 
 from mesh.definitions.limits import DRAWN_MARK
 from protocols.effects import Effect, Perform, Persist, Send
+from protocols.features import attach_features
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import SlotsGranted, SlotsWon
 from protocols.tasks import commands, events, messages
@@ -55,6 +56,7 @@ class Bench:
                 _no_schema,
                 Trust(MESH),
                 leads_nothing,
+                attach_features,
             )
             for peer in (CUSTODIAN, *WORKERS)
         }

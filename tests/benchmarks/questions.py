@@ -15,6 +15,7 @@ import msgspec
 
 from mesh.definitions.limits import PEOPLE
 from protocols.effects import Effect, Emit, Persist, Send
+from protocols.features import attach_features
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SubmitTasks, TaskSpec
 from protocols.tasks.events import QuestionOpened
@@ -40,7 +41,14 @@ class Bench:
     def _machine(self) -> Tasks:
         rng = random.Random(1)
         return Tasks(
-            KeyOf(ME), 1, TaskParameters(), rng, compile_schema, Trust(MESH), leads_nothing
+            KeyOf(ME),
+            1,
+            TaskParameters(),
+            rng,
+            compile_schema,
+            Trust(MESH),
+            leads_nothing,
+            attach_features,
         )
 
     def now(self) -> Now:

@@ -19,6 +19,7 @@ import msgspec
 import psutil
 
 from protocols.effects import Effect, Persist, Send
+from protocols.features import attach_features
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import SlotsWon
 from protocols.tasks import commands, messages
@@ -123,6 +124,7 @@ def machine(boot: int) -> Tasks:
         _no_schema,
         Trust(MESH),
         leads_nothing,
+        attach_features,
     )
 
 

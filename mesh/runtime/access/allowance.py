@@ -10,7 +10,7 @@ from collections.abc import Callable
 from mesh.local.amounts import rate_of
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.tokens.requests import REPORT_ID_BYTES, Usage
+from protocols.tokens.requests import REPORT_ID_BYTES, Usage
 
 RATE_LIMITED = "RateLimited"
 

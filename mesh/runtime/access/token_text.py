@@ -11,7 +11,7 @@ import msgspec
 from mesh.local.grants import TOKEN_LIMIT, TOKEN_PREFIX, Grant
 from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.tasks.rows.tables import UNREADABLE
-from protocols.tasks.tokens.proofs import (
+from protocols.tokens.proofs import (
     INVALID,
     Token,
     read_description,

@@ -15,9 +15,9 @@ from mesh.runtime.access.token_text import Bearer, verify_text
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.tokens.proofs import INVALID, unauthorized
-from protocols.tasks.tokens.requests import BATCH_TOKENS, CheckTokens, Standing, Standings
-from protocols.tasks.tokens.rows import ACTIVE, REVOKED, UNKNOWN, partition_of_token
+from protocols.tokens.proofs import INVALID, unauthorized
+from protocols.tokens.requests import BATCH_TOKENS, CheckTokens, Standing, Standings
+from protocols.tokens.rows import ACTIVE, REVOKED, UNKNOWN, partition_of_token
 from protocols.trust import Trust
 
 if TYPE_CHECKING:

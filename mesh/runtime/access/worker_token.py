@@ -45,7 +45,7 @@ class WorkerToken(msgspec.Struct, frozen=True, array_like=True, tag=1):
         # A worker's handlers load this module, and need no cryptography.
         from mesh.local.grants import Grant
         from protocols.identity import SIGNATURE_BYTES
-        from protocols.tasks.tokens.proofs import read_description
+        from protocols.tokens.proofs import read_description
 
         if (token := read_description(self.proof[:-SIGNATURE_BYTES])) is None:
             raise ConfigurationError("the worker token is damaged: copy the whole token again")

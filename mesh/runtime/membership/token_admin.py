@@ -32,10 +32,10 @@ from protocols.credentials import SignedCredential
 from protocols.errors import Refused
 from protocols.identity import Keyring, text_id
 from protocols.machine import SECOND_NS
-from protocols.tasks.tokens import requests
-from protocols.tasks.tokens.proofs import Description, read_description, sign_proof, verify_proof
-from protocols.tasks.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
-from protocols.tasks.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
+from protocols.tokens import requests
+from protocols.tokens.proofs import Description, read_description, sign_proof, verify_proof
+from protocols.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
+from protocols.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
 from protocols.wire import NAME_LIMIT, NameField, encode
 
 Signer = Callable[[], tuple[Keyring, SignedCredential] | None]

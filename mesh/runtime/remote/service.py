@@ -31,8 +31,8 @@ from protocols.hosting import limit_of
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
 from protocols.statements import IssuerNamed
-from protocols.tasks.tokens.proofs import INVALID, unauthorized
-from protocols.tasks.tokens.rows import SUSPENDED
+from protocols.tokens.proofs import INVALID, unauthorized
+from protocols.tokens.rows import SUSPENDED
 from protocols.trust import Trust
 from protocols.wire import Signed, tag_of
 

@@ -15,17 +15,16 @@ from protocols.tasks.messages import (
     LeaderRequest,
     Redirect,
 )
-from protocols.tasks.request_table import RequestTable
 from protocols.wire import TEXT_LIMIT, encode
 
 
 class PartitionHandlers:
     """Decodes each `LeaderRequest` for a partition led here, and passes it to its handler."""
 
-    def __init__(self, context: LeaderContext, table: RequestTable) -> None:
+    def __init__(self, context: LeaderContext) -> None:
         self._catalogue = context.catalogue
         self._partitions = context.partitions
-        self._table = table
+        self._table = context.hooks.requests
         self._outbox = context.outbox
 
     def answer(self, link: bytes, message: LeaderRequest, now: Now) -> None:

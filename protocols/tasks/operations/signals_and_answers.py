@@ -8,7 +8,6 @@ acknowledgement, and any other answer is refused with the winning one.
 
 import hashlib
 import json
-from contextlib import suppress
 
 import msgspec
 
@@ -34,7 +33,6 @@ from protocols.tasks.skill_specs import ANYTHING, Compile, fault_of
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.stored.mail import StoredMailbox
-from protocols.tasks.tokens.proofs import verify_proof
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
 from protocols.wire import TEXT_LIMIT, Signed, decode_as, encode, tag_of
@@ -83,6 +81,7 @@ class SignalsAndAnswers:
         self._keyring = keyring
         self._trust = trust
         self._store = context.store
+        self._role_proofs = context.hooks.role_proofs
         self._open_steps = open_steps
         self._compile = compile_schema
         self._outbox = context.outbox
@@ -194,12 +193,8 @@ class SignalsAndAnswers:
 
     def _check_token(self, role: str, proof: bytes, now: Now) -> None:
         """Refuse an answer unless an issuer has given its token the role."""
-        with suppress(Refused):
-            token = verify_proof(proof, self._trust, self._keyring)
-            may_answer = role in token.claims.roles and not token.claims.read_only
-            if may_answer and not token.why_ended(self._trust, now.wall_ns):
-                return
-        raise Refused("Forbidden", f"only a valid token with the role {role!r} may answer it")
+        if not any(shows_role(proof, role, now) for shows_role in self._role_proofs):
+            raise Refused("Forbidden", f"only a valid token with the role {role!r} may answer it")
 
     def _check_role(self, role: str, link: bytes, credential: bytes, now: Now) -> None:
         """Refuse an answer from a peer that lacks the required role."""

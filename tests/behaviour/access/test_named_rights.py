@@ -6,7 +6,7 @@ from mesh import Agent, Refused
 from mesh.local.verbs import VERBS
 from mesh.runtime.membership import token_admin
 from mesh.testing import LocalMesh
-from protocols.tasks.tokens.proofs import Description
+from protocols.tokens.proofs import Description
 from tests.behaviour.access.bank import agent
 from tests.behaviour.access.refusals import kind, refusal
 

@@ -8,7 +8,7 @@ from mesh import Agent
 from mesh.testing import LocalMesh
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.tasks.tokens.requests import REPORTS_REMEMBERED, CheckTokens, Usage
+from protocols.tokens.requests import REPORTS_REMEMBERED, CheckTokens, Usage
 
 
 def accepted(holder):

@@ -6,8 +6,8 @@ from mesh.local import errors
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.tasks.tokens import expiry
-from protocols.tasks.tokens.requests import BATCH_TOKENS, RegisterToken, ResumeTokens, RevokeTokens
+from protocols.tokens import expiry
+from protocols.tokens.requests import BATCH_TOKENS, RegisterToken, ResumeTokens, RevokeTokens
 from simulations.executor.services import TESTER
 
 

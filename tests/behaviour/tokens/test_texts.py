@@ -10,7 +10,7 @@ from protocols.errors import Refused
 from protocols.identity import Ed25519Keyring
 from protocols.machine import SECOND_NS
 from protocols.statements import Revocation, RootSucceeded, consent_of
-from protocols.tasks.tokens.proofs import Description, sign_proof
+from protocols.tokens.proofs import Description, sign_proof
 from protocols.trust import Trust, Verdict
 from protocols.wire import encode, seal
 

@@ -1,8 +1,8 @@
 """A simulated mesh whose token services and leaders a test can reach directly."""
 
 from mesh.testing import LocalMesh
-from protocols.tasks.tokens.requests import Standings
-from protocols.tasks.tokens.rows import partition_of_token
+from protocols.tokens.requests import Standings
+from protocols.tokens.rows import partition_of_token
 from simulations.world.replica_disks import image_of, replicas_in
 
 

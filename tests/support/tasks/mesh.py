@@ -21,6 +21,7 @@ from mesh.core.routing import PARTITIONS, TASKS, route
 from mesh.definitions.limits import DRAWN_MARK
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
 from protocols.errors import Refused
+from protocols.features import attach_features
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.neighbours import NO_FORWARDING
 from protocols.partitions import messages as partition_messages
@@ -461,7 +462,7 @@ class Mesh:
         peer.partitions.restore((), self.clock())
         return Tasks(
             KeyOf(peer.id), peer.boot, self.parameters, other, compile_schema, Trust(MESH),
-            rows=peer.partitions.rows, standby_has=peer.partitions.standby_has,
+            peer.partitions.rows, attach_features, standby_has=peer.partitions.standby_has,
             overlay=RingOverlay(peer.id, self.by_id.keys) if self.forwards else NO_FORWARDING,
         )  # fmt: skip
 

@@ -3,6 +3,7 @@
 import ast
 from pathlib import PurePosixPath
 
+from tests.support.paths import ROOT
 from tests.support.tree import modules, parsed
 
 PACKAGE = "protocols.tasks.local_store"
@@ -39,7 +40,8 @@ EXCEPTIONS = {
 def outside():
     for name, source in modules("protocols"):
         parts = PurePosixPath(name).parts
-        if parts[1] == "tasks" and parts[2] != "local_store":
+        is_feature = (ROOT / "protocols" / parts[1] / "feature.py").exists()
+        if is_feature or (parts[1] == "tasks" and parts[2] != "local_store"):
             yield name, parsed(source)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from mesh.local.amounts import amounts_of
 from protocols.errors import Refused
 from protocols.tasks.bounds import NOTHING, Amounts, TokenLimits
-from protocols.tasks.tokens.rows import ACTIVE
+from protocols.tokens.rows import ACTIVE
 
 
 def raises_budget(arguments: Any) -> bool:

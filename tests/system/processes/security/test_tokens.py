@@ -9,7 +9,7 @@ from mesh.client import Client
 from mesh.core.recording import read_blocks
 from mesh.local.errors import Refused, Unauthorized
 from mesh.runtime.access.token_text import SECRET_BYTES
-from protocols.tasks.tokens.rows import partition_of_token
+from protocols.tokens.rows import partition_of_token
 from protocols.wire import encode
 from tests.support.processes.rig import LocalMesh, finish, local_mesh, start_cli, until
 

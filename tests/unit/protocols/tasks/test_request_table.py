@@ -38,7 +38,7 @@ class Nobody:
 
 
 def table_of(made):
-    return made["a"].tasks._leader.requests  # noqa: SLF001
+    return made["a"].tasks._leader.context.hooks.requests  # noqa: SLF001
 
 
 def greet(made):

@@ -19,7 +19,7 @@ from protocols.identity import Ed25519Keyring
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
 from protocols.statements import Revocation
-from protocols.tasks.tokens.proofs import unauthorized
+from protocols.tokens.proofs import unauthorized
 from protocols.trust import Trust
 from protocols.wire import seal
 from tests.support.transport.curve import new_curve_keys

@@ -22,7 +22,7 @@ from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.machine import SECOND_NS
 from protocols.succession import shown
 from protocols.tasks.rows.tables import UNREADABLE
-from protocols.tasks.tokens.rows import REVOKED, SUSPENDED, UNKNOWN, id_of
+from protocols.tokens.rows import REVOKED, SUSPENDED, UNKNOWN, id_of
 from protocols.trust import ISSUER_REVOKED, Trust
 from protocols.wire import NameField, encode
 

@@ -24,9 +24,9 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import end_of
-from protocols.tasks.tokens.expiry import TokenExpiry
-from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
-from protocols.tasks.tokens.rows import (
+from protocols.tokens.expiry import TokenExpiry
+from protocols.tokens.proofs import ProofField, unauthorized, verify_proof
+from protocols.tokens.rows import (
     DESCRIPTIONS,
     STATUSES,
     UNKNOWN,

@@ -6,7 +6,7 @@ from protocols.tasks.expiry.sweeper import Sweeper
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
+from protocols.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 
 TOKENS_PER_STEP = 256
 
