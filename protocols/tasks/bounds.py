@@ -571,7 +571,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         inside: The actor of the nearest turn above the task. Only a principal's tasks record that.
         chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
         asker: For a voter and all that it calls, the task that holds the vote.
-        after: The tasks that must be done before this one starts (`takers/predecessors.py`).
+        after: The tasks that must be done before this one starts (`queues/predecessors.py`).
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -818,7 +818,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         has_register: The task's budget is in a register, shared with voters or a posted chain.
         is_personal: The task's result depends on its principal, so it is cached for that one only.
         has_gap: The task or a descendant got an incomplete result, so its result is not cached.
-        hold: For a queue's task, the lease of its last taker (`takers/tickets.py`).
+        hold: For a queue's task, the lease of its last taker (`queues/tickets.py`).
         after_done: One bit, from the lowest, for each task in `after=` that is done.
         extras: The task's costs that no limit counts, and its usage that has no price, if any.
         messaged: The first tasks to which this one has sent a message. An erasure lists them.

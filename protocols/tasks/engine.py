@@ -8,6 +8,14 @@ from dataclasses import dataclass
 
 from protocols.identity import Keyring
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.limits.budgets import Budgets
+from protocols.tasks.operations.wait_reasons import WaitReasons
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.work_announcements import Announcements
+from protocols.tasks.routing.result_watches import ResultWatches
+from protocols.tasks.state.timers import Timers
 from protocols.trust import Trust
 
 
@@ -18,3 +26,11 @@ class Engine:
     context: LeaderContext
     keyring: Keyring
     trust: Trust
+    gate: Gate
+    pools: Pools
+    outcomes: Outcomes
+    timers: Timers
+    budgets: Budgets
+    reasons: WaitReasons
+    announcements: Announcements
+    watches: ResultWatches

@@ -5,11 +5,27 @@ Each feature then adds its own methods, in the order of `protocols/features`, an
 in that order. They must be methods, and not lambdas or functions, because the core is pickled.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from protocols.machine import Now
+from protocols.tasks.events import Settled
 from protocols.tasks.parts import Part
 from protocols.tasks.request_table import RequestTable
+from protocols.tasks.state.task import Task
+
+
+class Check(NamedTuple):
+    """A condition that a task must meet before each attempt.
+
+    Attributes:
+        bound: The field of `Bounds` that is set in the tasks to check. Others pay for no call.
+        admits: Returns whether the task may go on. If not, it has ended the task, or it has set
+            `waits_for` and calls `Gate.recheck` when the wait may be over.
+    """
+
+    bound: str
+    admits: Callable[[Task, Now], bool]
 
 
 class Hooks:
@@ -22,3 +38,7 @@ class Hooks:
         """The parts with timers, invariants or expiring rows. They wake before the gate does."""
         self.role_proofs: list[Callable[[bytes, str, Now], bool]] = []
         """Each says whether the proof that comes with an answer to a question shows a role."""
+        self.checks: list[Check] = []
+        """These run at the gate once a task's start time has come, before pauses and limits."""
+        self.followed_ends: list[Callable[[Sequence[Settled], Now], None]] = []
+        """Each gets the ends of the tasks, in any partition, that this leader follows."""

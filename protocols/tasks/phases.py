@@ -25,6 +25,7 @@ from protocols.effects import Effect, Emit
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.events import Drained
+from protocols.tasks.hooks import Hooks
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.kept_calls import KeptCalls
@@ -55,7 +56,6 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import Task
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.worker import Worker
@@ -71,6 +71,7 @@ from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
 class Phases:
     """The order of the work that follows every input, and the parts that do this work."""
 
+    hooks: Hooks
     # The leader's side.
     interrupted: InterruptedCalls
     pager: Pager
@@ -79,7 +80,6 @@ class Phases:
     claims: KeyClaims
     step_requests: StepRequests
     strays: StrayResults
-    predecessors: Predecessors
     shared: SharedChildren
     consequences: Consequences
     deliveries: Deliveries
@@ -218,7 +218,8 @@ class Phases:
         if any(self.strays.work):
             self.strays.finish_input()
         if any(self.shared.work):
-            self.predecessors.finish_input(now)
+            for note_ends in self.hooks.followed_ends:
+                note_ends(self.watches.for_leader, now)
             self.shared.finish_input(now)
         if any(self.consequences.work):
             self.consequences.follow(now)

@@ -117,9 +117,6 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.takers.offers import Offers
-from protocols.tasks.takers.predecessors import Predecessors
-from protocols.tasks.takers.tickets import Tickets
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.requests import TopicRequests
@@ -217,7 +214,7 @@ class TaskLeader:
         price_book = PriceBook(context, absent, self.records)
         self.kept_calls = KeptCalls(context, local, pools, gate, outcomes, self.quoted, price_book)
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
-        announcements = Announcements(context)
+        self.announcements = announcements = Announcements(context)
         self.dispatcher = Dispatcher(
             context, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
             self.reclaiming, self.prices, self.stopping, self.task_timers, last_attempts,
@@ -307,7 +304,7 @@ class TaskLeader:
         self.erasure = Erasure(context, gate, outcomes, local, self.pager)
         self.indexer = Indexer(context)
         self.lists = Lists(context)
-        reasons = WaitReasons(context, breakers, gate, self.quoted)
+        self.reasons = reasons = WaitReasons(context, breakers, gate, self.quoted)
         self.queries = Queries(context, self.lists, breakers, reasons, pools.decisions)
         self.all_questions = AllQuestions(context, self.questions)
         self.answers = SignalsAndAnswers(context, keyring, trust, open_steps, compile_schema)
@@ -338,9 +335,6 @@ class TaskLeader:
         self.chains = ChainAnswers(
             context, discarded, self.reactions, self.open_work, self.chain_cancels, board
         )
-        self.predecessors = Predecessors(gate, watches)
-        offers = Offers(context, pools, reasons, announcements)
-        tickets = Tickets(context, pools, gate, outcomes, timers, self.budgets, offers)
         table = hooks.requests
         EngineRequests(context, gate).add_requests(table)
         self.pause_replication.add_requests(table)
@@ -349,7 +343,6 @@ class TaskLeader:
         ReactionRequests(context, discarded, self.reactions).add_requests(table)
         JoinRequests(context, self.reactions, outcomes).add_requests(table)
         VersionClaims(expiring).add_requests(table)
-        tickets.add_requests(table)
         self.chains.add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
@@ -368,7 +361,6 @@ class TaskLeader:
         self.unloading.forget_idle = self.pager.forget
         workflow_outcomes.take_outage = outages.take
         workflow_outcomes.drop_stale_reads = outages.drop_stale_reads
-        self.gatekeeper.is_unblocked = self.predecessors.admits
         self.pager.is_needed = self.redrives.need
 
         self.first_parts: tuple[Part, ...] = (
@@ -384,7 +376,7 @@ class TaskLeader:
             self.gatekeeper, gate.space, self.pause_replication, self.chain_cancels, subtotals,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
-            self.shared, self.strays, self.reports, self.kept_calls, self.predecessors,
+            self.shared, self.strays, self.reports, self.kept_calls,
         )  # fmt: skip
         """Those that are notified after them."""
 

@@ -215,7 +215,9 @@ class Tasks:
         chain_expiry = ChainExpiry(context, leader.open_work, leader.chains, self._chain_waits)
         leader.partitions.watch_chains = chain_expiry.watch
         engine = Engine(
-            context=context, keyring=keyring, trust=trust,
+            context=context, keyring=keyring, trust=trust, gate=leader.gate, pools=leader.pools,
+            outcomes=leader.outcomes, timers=leader.timers, budgets=leader.budgets,
+            reasons=leader.reasons, announcements=leader.announcements, watches=watches,
         )  # fmt: skip
         attach_features(engine)
         self._parts.register(
@@ -230,7 +232,7 @@ class Tasks:
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
             consequences=leader.consequences, deliveries=leader.deliveries,
-            reactions=leader.reactions, reports=leader.reports, predecessors=leader.predecessors,
+            reactions=leader.reactions, reports=leader.reports, hooks=context.hooks,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher, exclusion=leader.exclusion,

@@ -6,6 +6,8 @@ from unittest.mock import patch
 import msgspec
 
 from protocols.machine import Now
+from protocols.queues import tickets
+from protocols.queues.predecessors import Predecessors
 from protocols.tasks import messages
 from protocols.tasks.lifecycle.outcomes import Change, Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
@@ -17,8 +19,6 @@ from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import CLIENT, Asker, ResidentTasks
 from protocols.tasks.state.task import Task
-from protocols.tasks.takers import tickets
-from protocols.tasks.takers.predecessors import Predecessors
 from protocols.tasks.workflows import open_steps
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.open_steps import OpenSteps

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import BATCH_LIMIT, Results, ResultsAck
 from protocols.tasks.parts import Part, WorkLists
-from protocols.tasks.routing.result_watches import CUSTODIAN, ResultWatches
+from protocols.tasks.routing.result_watches import LEADER, ResultWatches
 from protocols.tasks.state.adoption_window import AdoptionWindow
 
 STRAYS_LIMIT = 4 * BATCH_LIMIT
@@ -39,7 +39,7 @@ class StrayResults(Part):
         if sum([len(each) for each, _ in self._batches.values()]) + len(tasks) <= STRAYS_LIMIT:
             partitions = self._adoptions.partitions_of(each.task for each in results.outcomes)
             self._batches[worker, results.batch] = (set(tasks), partitions)
-            self._watches.add(CUSTODIAN, tasks, b"", now)
+            self._watches.add(LEADER, tasks, b"", now)
 
     def work_lists(self) -> WorkLists:
         """Return the batches that wait."""
@@ -48,11 +48,11 @@ class StrayResults(Part):
     def finish_input(self) -> None:
         """Acknowledge the workers' batches of results whose tasks have all ended elsewhere.
 
-        This has to run before `ResultWatches.for_custodian`, which lists the ends, is cleared.
+        This has to run before `ResultWatches.for_leader`, which lists the ends, is cleared.
         """
-        if not (self._batches and self._watches.for_custodian):
+        if not (self._batches and self._watches.for_leader):
             return
-        ended = {end.task for end in self._watches.for_custodian}
+        ended = {end.task for end in self._watches.for_leader}
         for (worker, batch), (tasks, partitions) in tuple(self._batches.items()):
             tasks.difference_update(tasks & ended)
             if not tasks:

@@ -1,10 +1,10 @@
 """Decides when a task may pass the gate into its queue. See docs/design/tasks.md#the-gate.
 
-The checks run in this order: the task's start time has come, its predecessors are done, it holds
-its actor's key, it is not part of a loop, no equal task has or is computing its result, it has a
-permit under its concurrency limit, it fits into its budgets, and it has a turn under its rate
-limit. A task that has to wait is touched when the wait may be over, and then goes through all
-checks again.
+The checks run in this order: the task's start time has come, it passes the checks of the features
+(`hooks.py`), it holds its actor's key, it is not part of a loop, no equal task has or is computing
+its result, it has a permit under its concurrency limit, it fits into its budgets, and it has a turn
+under its rate limit. A task that has to wait is touched when the wait may be over, and then goes
+through all checks again.
 
 Loop detection, which limits the number of identical calls in a run, is off unless a skill or a call
 sets `repeats=`. Programs that poll, or that sample one prompt many times, must keep working.
@@ -12,7 +12,7 @@ sets `repeats=`. Programs that poll, or that sample one prompt many times, must 
 
 import heapq
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -65,9 +65,6 @@ class Gatekeeper(TimedPart):
         due: When `follow` should be called even if no task was touched.
     """
 
-    is_unblocked: Callable[[Task, Now], bool]
-    """An upcall: says whether the tasks that a queue's task comes after are done."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -90,6 +87,7 @@ class Gatekeeper(TimedPart):
         kept_calls: KeptCalls,
     ) -> None:
         self._store = context.store
+        self._hooks = context.hooks
         self._local = local
         self._pools = pools
         self._unsent = settlements.ready, subtotals.inherited
@@ -306,8 +304,9 @@ class Gatekeeper(TimedPart):
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
             return False
-        if bounds.after and not self.is_unblocked(task, now):
-            return False
+        for bound, admits in self._hooks.checks:
+            if getattr(bounds, bound) and not admits(task, now):
+                return False
         if bounds.event is not None and not self._deliveries.admits(task, bounds.event, now):
             return False
         if bounds.chain_fault and not task.redriven_wall:

@@ -47,7 +47,7 @@ SPECS_BYTES = 64 * 1024 * 1024
 """Inputs that are kept so that calls on the fast path can be submitted again."""
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 CLIENTS = b""
-CUSTODIAN = b"\0"
+LEADER = b"\0"
 """Who awaits a task: clients, this peer's leader, or else handlers, by their job's origin."""
 LOST_TRACK = "LostTrack"
 """The kind of error of a task that nobody knows any more."""
@@ -89,7 +89,7 @@ class ResultWatches(Part):
     """Follows the tasks that clients, handlers or the leader here await, and reports their ends.
 
     Attributes:
-        for_custodian: Ends that this peer's leader has yet to take.
+        for_leader: Ends that this peer's leader has yet to take.
         lost: Calls on the fast path that have to be submitted again, and when they first were.
     """
 
@@ -110,7 +110,7 @@ class ResultWatches(Part):
         self._specs_bytes = 0
         self._readers: dict[str, list[Callable[[Sources], None]]] = {}
         """By call of a voter, what takes its sources for the attempts that have made it."""
-        self.for_custodian: list[Settled] = []
+        self.for_leader: list[Settled] = []
         self.lost: list[tuple[TaskSpec, int]] = []
 
     @property
@@ -262,7 +262,7 @@ class ResultWatches(Part):
             elif end.state in FINISHED:
                 if self._readers:
                     self.heard(end.task, link, end.sources)
-                is_traced = end.sources or CUSTODIAN in followed.awaiters
+                is_traced = end.sources or LEADER in followed.awaiters
                 self._ended(self._sourced(link, end) if is_traced else settled_of(end), ends)
             elif end.state in (OPEN, LATER):
                 self._found(link, followed, now if end.state == LATER else self._next_poll(now))
@@ -275,15 +275,15 @@ class ResultWatches(Part):
             if followed is not None and self._locator.may_answer(followed, link, now):
                 self._locator.denied(followed, link, message.round, verdict, now)
         for awaiter, settled in ends.items():
-            if awaiter == CUSTODIAN:
-                self.for_custodian += settled
+            if awaiter == LEADER:
+                self.for_leader += settled
             else:
                 self._outbox.emit(ChildrenSettled(tuple(settled), awaiter))
 
     def _sourced(self, link: bytes, end: TaskEnd) -> Settled:
         """Name the sender of an end, and for a stand-in also the peers that store its task."""
         sources = handed_by(link, end.sources)
-        if CUSTODIAN in self._tasks[end.task].awaiters:
+        if LEADER in self._tasks[end.task].awaiters:
             replicas = self._leaders.replicas(self._leaders.partition_of(end.task))
             sources = merged(sources, of_peers(*replicas))
         return msgspec.structs.replace(settled_of(end), sources=sources)

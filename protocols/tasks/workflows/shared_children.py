@@ -18,7 +18,7 @@ from protocols.tasks.events import Settled
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.parts import Part, WorkLists
-from protocols.tasks.routing.result_watches import CUSTODIAN, ResultWatches
+from protocols.tasks.routing.result_watches import LEADER, ResultWatches
 from protocols.tasks.state.task import UNFINISHED, WAITING, Task
 
 REMOTE = "@"
@@ -45,18 +45,18 @@ class SharedChildren(Part):
     def asked_for(self, task: Task, stand_in: str, now: int) -> None:
         """Keep a task going for a caller in another partition, until its stand-in has ended."""
         if task.state in UNFINISHED and self._store.ask(task.id, (REMOTE + stand_in, "")):
-            self._watches.add(CUSTODIAN, (stand_in,), b"", now)
+            self._watches.add(LEADER, (stand_in,), b"", now)
 
     def restored(self, tasks: Iterable[Task], now: int) -> None:
         """Watch for the ends of other partitions' stand-ins that await these restored tasks."""
         for task in tasks:
             for asker, _ in self._store.askers.get(task.id, ()) if task.state in UNFINISHED else ():
                 if asker.startswith(REMOTE):
-                    self._watches.add(CUSTODIAN, (asker.removeprefix(REMOTE),), b"", now)
+                    self._watches.add(LEADER, (asker.removeprefix(REMOTE),), b"", now)
 
     def work_lists(self) -> WorkLists:
         """Return the new stand-ins, and the ends that other leaders have reported."""
-        return self._outcomes.stand_ins, self._watches.for_custodian
+        return self._outcomes.stand_ins, self._watches.for_leader
 
     def finish_input(self, now: Now) -> None:
         """Watch the tasks that new stand-ins represent, and handle the ends that were reported.
@@ -65,11 +65,11 @@ class SharedChildren(Part):
         """
         for task in self._outcomes.stand_ins:
             self._stand_ins.setdefault(task.envelope.stands_for, {})[task.id] = None
-            self._watches.add(CUSTODIAN, (task.envelope.stands_for,), b"", now.monotonic_ns)
+            self._watches.add(LEADER, (task.envelope.stands_for,), b"", now.monotonic_ns)
         self._outcomes.stand_ins.clear()
-        for end in self._watches.for_custodian:
+        for end in self._watches.for_leader:
             self._ended(end, now)
-        self._watches.for_custodian.clear()
+        self._watches.for_leader.clear()
 
     def _ended(self, end: Settled, now: Now) -> None:
         for stand_in in map(self._store.tasks.get, self._stand_ins.pop(end.task, ())):

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
+from protocols.queues.messages import FindWork, ListWork, Offer, ReportWork, TakeWork, lot_of
 from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
 from protocols.tasks.handlers.backlog_counts import BacklogCounted, CountBacklog, SkillCount
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest, WorkReady
-from protocols.tasks.takers.messages import FindWork, ListWork, Offer, ReportWork, TakeWork, lot_of
 from protocols.wire import encode
 
 LOT = "taken-193131c37e9ad0095af54679"

@@ -32,12 +32,7 @@ from mesh.runtime.local_server.tasks.taker_line import PAUSE_MOST_S, TakerLine
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.sources import of_token
-from protocols.tasks.bounds import Amounts, LeaseMs, QueueTerms
-from protocols.tasks.events import WaitingDeclared, WorkAnnounced
-from protocols.tasks.messages import TakerLabels
-from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT, USUAL_RETRIES, SkillSpec
-from protocols.tasks.takers.messages import (
+from protocols.queues.messages import (
     Action,
     FindWork,
     ListWork,
@@ -50,7 +45,12 @@ from protocols.tasks.takers.messages import (
     WorkTaken,
     lot_of,
 )
-from protocols.tasks.takers.offers import BLOCKED, HELD, READY
+from protocols.queues.offers import BLOCKED, HELD, READY
+from protocols.sources import of_token
+from protocols.tasks.bounds import Amounts, LeaseMs, QueueTerms
+from protocols.tasks.events import WaitingDeclared, WorkAnnounced
+from protocols.tasks.messages import TakerLabels
+from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT, USUAL_RETRIES, SkillSpec
 from protocols.wire import NAME_LIMIT, NameField, TextField, encode
 
 FIND_MS = 1000

@@ -6,13 +6,15 @@ has ended otherwise, or that nobody knows, is asked for again from time to time:
 or be submitted later under its key.
 """
 
+from collections.abc import Sequence
+
 from mesh.definitions.limits import NEVER_UNBLOCKED
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.events import Settled
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.routing.result_watches import CUSTODIAN, LOST_TRACK, ResultWatches
+from protocols.tasks.routing.result_watches import LEADER, LOST_TRACK, ResultWatches
 from protocols.tasks.state.task import DONE, Task
 
 ASK_AGAIN_NS = 5 * SECOND_NS
@@ -41,7 +43,7 @@ class Predecessors(TimedPart):
         left = _left(task)
         for each in left:
             if each not in self._waiting:
-                self._watches.add(CUSTODIAN, (each,), b"", now.monotonic_ns)
+                self._watches.add(LEADER, (each,), b"", now.monotonic_ns)
             blocked = self._waiting.setdefault(each, {})
             blocked[task] = None
             if len(blocked) > 2 * len(self._gate.held):  # Most have been cancelled, or have left.
@@ -54,9 +56,9 @@ class Predecessors(TimedPart):
         more = f", and {len(left) - 1} more" if len(left) > 1 else ""
         return f"its predecessor {first}{self._troubles.get(first, '')}{more}"
 
-    def finish_input(self, now: Now) -> None:
-        """Apply the reported ends of predecessors. Call this before the reports are cleared."""
-        for end in self._watches.for_custodian:
+    def note_ends(self, ends: Sequence[Settled], now: Now) -> None:
+        """Apply those of the reported ends that are predecessors'."""
+        for end in ends:
             if end.task in self._waiting:
                 self._ended(end, now)
 
@@ -79,7 +81,7 @@ class Predecessors(TimedPart):
     def wake(self, now: Now) -> None:
         """Ask again for the predecessors that have no result."""
         if self.due <= now.monotonic_ns:
-            self._watches.add(CUSTODIAN, self._resting, b"", now.monotonic_ns)
+            self._watches.add(LEADER, self._resting, b"", now.monotonic_ns)
             self._resting.clear()
             self.due = NEVER
 

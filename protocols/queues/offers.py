@@ -12,6 +12,15 @@ import msgspec
 
 from mesh.definitions.limits import LISTED_INPUT_BYTES
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.queues.messages import (
+    OFFERS_LIMIT,
+    FindWork,
+    ListWork,
+    Offer,
+    WorkFound,
+    WorkItem,
+    WorkListed,
+)
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import NIL
 from protocols.tasks.operations.wait_reasons import WaitReasons
@@ -22,15 +31,6 @@ from protocols.tasks.rows import index
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, OWN_STATUSES, TAKER, UNFINISHED, WAITING, Task
-from protocols.tasks.takers.messages import (
-    OFFERS_LIMIT,
-    FindWork,
-    ListWork,
-    Offer,
-    WorkFound,
-    WorkItem,
-    WorkListed,
-)
 from protocols.wire import TEXT_LIMIT
 
 READY, BLOCKED, HELD = "ready", "blocked", "held"

@@ -2,7 +2,7 @@
 
 A take is an attempt whose peer is `TAKER`, so no worker can report on it, and no peer's death ends
 it. Its number is its fencing token, and its lot binds the ticket to a principal. It ends with its
-taker's report, with its task, or when its lease runs out (`lifecycle/task_timers.py`).
+taker's report, with its task, or when its lease runs out (`tasks/lifecycle/task_timers.py`).
 
 Clocks only decide when a lease lapses. Whose result counts follows from the attempts' numbers.
 A cost that comes with a known ticket is that attempt's total. It is charged even if the report is
@@ -16,6 +16,16 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
+from protocols.queues.messages import (
+    Action,
+    FindWork,
+    ListWork,
+    ReportWork,
+    TakeWork,
+    WorkItem,
+    WorkTaken,
+)
+from protocols.queues.offers import Offers
 from protocols.sources import of_peers
 from protocols.tasks.bounds import NOTHING, Hold
 from protocols.tasks.context import LeaderContext
@@ -46,16 +56,6 @@ from protocols.tasks.state.task import (
     Task,
 )
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.takers.messages import (
-    Action,
-    FindWork,
-    ListWork,
-    ReportWork,
-    TakeWork,
-    WorkItem,
-    WorkTaken,
-)
-from protocols.tasks.takers.offers import Offers
 
 STATUSES: dict[Action, str] = {
     "finish": OK,
