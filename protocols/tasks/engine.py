@@ -9,11 +9,13 @@ from dataclasses import dataclass
 from protocols.identity import Keyring
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.work_announcements import Announcements
+from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.state.timers import Timers
 from protocols.trust import Trust
@@ -34,3 +36,5 @@ class Engine:
     reasons: WaitReasons
     announcements: Announcements
     watches: ResultWatches
+    submissions: Submissions
+    registers: Registers

@@ -6,10 +6,11 @@ in that order. They must be methods, and not lambdas or functions, because the c
 """
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from protocols.machine import Now
 from protocols.tasks.events import Settled
+from protocols.tasks.messages import MessageGiven
 from protocols.tasks.parts import Part
 from protocols.tasks.request_table import RequestTable
 from protocols.tasks.state.task import Task
@@ -28,6 +29,16 @@ class Check(NamedTuple):
     admits: Callable[[Task, Now], bool]
 
 
+class BuiltInSkill(Protocol):
+    """A skill whose tasks never reach a worker, because a feature carries them out at the gate."""
+
+    def advance(self, task: Task, now: Now) -> int:
+        """Do what is due. Return when to go on by the wall clock, or 0 to stay at the gate."""
+
+    def message(self, task: Task, link: bytes, message: MessageGiven, now: Now) -> None:
+        """Take a message for a task that has not ended, and answer its sender."""
+
+
 class Hooks:
     """What the features have added to one peer's engine. The collections are changed in place."""
 
@@ -42,3 +53,5 @@ class Hooks:
         """These run at the gate once a task's start time has come, before pauses and limits."""
         self.followed_ends: list[Callable[[Sequence[Settled], Now], None]] = []
         """Each gets the ends of the tasks, in any partition, that this leader follows."""
+        self.skills: dict[str, BuiltInSkill] = {}
+        """The built-in skills, by name."""

@@ -107,8 +107,6 @@ from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import StandbyHas
-from protocols.tasks.schedules.control import ScheduleControl
-from protocols.tasks.schedules.firing import ScheduleFiring
 from protocols.tasks.search.lists import Lists
 from protocols.tasks.search.text_indexer import Indexer
 from protocols.tasks.skill_specs import Compile
@@ -242,9 +240,7 @@ class TaskLeader:
         )
         self.settlements = UncommittedSettlements(context)
         subtotals = Subtotals(context)
-        registers = Registers(leaders, rng, outbox)
-        firing = ScheduleFiring(context, gate, registers, self.submissions, outcomes)
-        self.schedules = ScheduleControl(context, gate, firing, self.submissions.checks, outcomes)
+        self.registers = registers = Registers(leaders, rng, outbox)
         self.topics = LedTopics(context)
         self.reactions = Reactions(
             context, pools, gate, self.versions, self.attempts, self.submissions, outcomes,
@@ -265,7 +261,7 @@ class TaskLeader:
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
             context, local, pools, gate, outcomes, registers, self.budgets, self._extras,
-            self.settlements, subtotals, firing, cache, self.versions, self.mailboxes,
+            self.settlements, subtotals, cache, self.versions, self.mailboxes,
             self.actor_calls, self.deliveries, permits, self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
@@ -317,7 +313,7 @@ class TaskLeader:
         self.pause_replication = PauseReplication(context, gate, (self.versions, *feeders))
         self.posted_chains = PostedChains(context, gate, local)
         self.lookup_handlers = LookupHandlers(
-            context, self.actor_calls, self.schedules, self.loader, self.pager, self.queries,
+            context, self.actor_calls, self.loader, self.pager, self.queries,
             self.answers, self.run_requests, self.erasure, cancels, priorities,
             Feedback(context, gate, local, self.records), self.posted_chains,
         )  # fmt: skip

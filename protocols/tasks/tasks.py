@@ -218,6 +218,7 @@ class Tasks:
             context=context, keyring=keyring, trust=trust, gate=leader.gate, pools=leader.pools,
             outcomes=leader.outcomes, timers=leader.timers, budgets=leader.budgets,
             reasons=leader.reasons, announcements=leader.announcements, watches=watches,
+            submissions=leader.submissions, registers=leader.registers,
         )  # fmt: skip
         attach_features(engine)
         self._parts.register(

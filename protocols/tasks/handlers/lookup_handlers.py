@@ -22,9 +22,7 @@ from protocols.tasks.operations.run_requests import RunRequests
 from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
-from protocols.tasks.schedules.control import ScheduleControl
-from protocols.tasks.state.schedule import is_schedule
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.stored.mail import stored_mailbox
 from protocols.tasks.stored.reading import peek
 
@@ -36,7 +34,6 @@ class LookupHandlers:
         self,
         context: LeaderContext,
         actor_calls: ActorCalls,
-        schedules: ScheduleControl,
         loader: Loader,
         pager: Pager,
         queries: Queries,
@@ -51,7 +48,7 @@ class LookupHandlers:
         self._store = context.store
         self._partitions = context.partitions
         self._actor_calls = actor_calls
-        self._schedules = schedules
+        self._built_in = context.hooks.skills
         self._loader = loader
         self._pager = pager
         self._queries = queries
@@ -123,6 +120,7 @@ class LookupHandlers:
         return stored is not None
 
     def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
+        is_open = task.state in UNFINISHED
         match message:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 self._run_requests.answer(link, message, task, now)
@@ -146,8 +144,8 @@ class LookupHandlers:
                     self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
                 else:
                     self._outbox.send(link, Redirect(message.request, messages.PENDING))
-            case messages.MessageGiven() if is_schedule(task):
-                self._schedules.message(task, link, message, now)
+            case messages.MessageGiven() if task.envelope.skill in self._built_in and is_open:
+                self._built_in[task.envelope.skill].message(task, link, message, now)
             case messages.MessageGiven():
                 self._answers.message(link, message, now)
             case messages.CancelTask():

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from protocols.machine import MILLISECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.mailboxes import Mailboxes
@@ -45,14 +45,14 @@ from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.space import awaited_space
-from protocols.tasks.schedules.firing import GRACE_NS, ScheduleFiring
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.task import ACCEPTED, DEAD, FAILED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.topics.deliveries import Deliveries
 
+SET_BACK_NS = 60 * SECOND_NS
+"""If the clock goes back by more, the tasks of built-in skills work out their times again."""
 LOOP = "LoopDetected"
 COUNTS_LIMIT = 65_536
 """How many distinct calls are counted for loop detection. The least recent one is evicted."""
@@ -77,7 +77,6 @@ class Gatekeeper(TimedPart):
         extras: ExtraCosts,
         settlements: UncommittedSettlements,
         subtotals: Subtotals,
-        firing: ScheduleFiring,
         cache: Cache,
         versions: Versions,
         mailboxes: Mailboxes,
@@ -96,7 +95,6 @@ class Gatekeeper(TimedPart):
         self._registers = registers
         self._budgets = budgets
         self._extras = extras
-        self._firing = firing
         self._cache = cache
         self._versions = versions
         self._mailboxes = mailboxes
@@ -163,9 +161,9 @@ class Gatekeeper(TimedPart):
         may mark other tasks for another check.
         """
         gate, mono = self._gate, now.monotonic_ns
-        if now.wall_ns < self._last_wall - GRACE_NS:  # A jump of the clock was taken back.
+        if now.wall_ns < self._last_wall - SET_BACK_NS:  # A jump of the clock was taken back.
             for _, _, task in self._later:
-                if task.state == WAITING and task.envelope.skill == SCHEDULE:
+                if task.state == WAITING and task.envelope.skill in self._hooks.skills:
                     self._outcomes.due(task)
         self._last_wall = now.wall_ns
         while self._later and self._later[0][0] <= now.wall_ns:
@@ -284,11 +282,8 @@ class Gatekeeper(TimedPart):
             return False
         if is_voters_call(envelope) and self._place_voters_call(task, now):
             return False
-        if envelope.skill == SCHEDULE:
-            # A new schedule has to claim its name in time, even during a pause.
-            if task.account.fired_wall_ns and self._waits_for_resume(task):
-                return False
-            if until := self._firing.fire(task, now):
+        if (built_in := self._hooks.skills.get(envelope.skill)) is not None:
+            if until := built_in.advance(task, now):
                 self._put_off(task, until)
             return False
         if bounds.event is not None and self._deliveries.stop_if_cancelled(task, now):

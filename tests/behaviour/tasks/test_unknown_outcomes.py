@@ -9,7 +9,7 @@ from mesh import Context, Refused
 from mesh.client.calls.async_questions import UNCONFIRMED_LIMIT
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
-from protocols.tasks.schedules import control
+from protocols.schedules import control
 from tests.support.local_mesh.workflow_rig import local_mesh, result, until_suspended
 
 OTHERS = ("peer-2", "peer-3")

@@ -14,6 +14,7 @@ from mesh.definitions.cron import next_after
 from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
+from protocols.schedules.firing import ScheduleFiring
 from protocols.tasks.bounds import (
     SCHEDULE_QUEUE_LIMIT,
     SCHEDULE_REQUESTS_LIMIT,
@@ -26,7 +27,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Checks
 from protocols.tasks.messages import ANSWER_LIMIT, PENDING, GivenTaken, MessageGiven, Redirect
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.schedules.firing import ScheduleFiring
+from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.state.schedule import Schedule, current_schedule, edited, schedule_of, state_of
 from protocols.tasks.state.task import WAITING, Task
 from protocols.wire import encode
@@ -37,7 +38,7 @@ class _NotYet(Exception):
 
 
 class ScheduleControl:
-    """Carries out users' requests for the schedules of one leader."""
+    """Carries out users' requests for the schedules of one leader, and has them fired."""
 
     def __init__(
         self,
@@ -53,6 +54,14 @@ class ScheduleControl:
         self._catalogue = context.catalogue
         self._outcomes = outcomes
         self._outbox = context.outbox
+
+    def advance(self, task: Task, now: Now) -> int:
+        """Fire a schedule unless its partition is paused. Return when to look again, or 0."""
+        # A new schedule has to claim its name in time, even during a pause.
+        if task.account.fired_wall_ns and self._gate.is_paused(task):
+            task.waits_for = WAITS_FOR
+            return 0
+        return self._firing.fire(task, now)
 
     def message(self, task: Task, link: bytes, message: MessageGiven, now: Now) -> None:
         """Carry out a request for a schedule that has not ended, and answer its sender."""

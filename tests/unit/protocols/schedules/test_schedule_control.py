@@ -7,7 +7,7 @@ import pytest
 
 from mesh import Agent, Context, Refused
 from mesh.testing import LocalMesh
-from protocols.tasks.schedules import control, firing
+from protocols.schedules import control, firing
 from simulations.schedule import Crash
 
 agent = Agent("clock")
