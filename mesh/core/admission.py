@@ -21,6 +21,7 @@ from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.credentials import CredentialRefused
 from protocols.errors import Malformed
 from protocols.event_search import KINDS as EVENT_KINDS
+from protocols.features import KINDS as TASK_KINDS
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.messages import Accusation, MemberRecord
 from protocols.gossip.parameters import MEMBERS_LIMIT
@@ -29,7 +30,6 @@ from protocols.machine import SECOND_NS, Now
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.reloads import KINDS as RELOAD_KINDS
 from protocols.statements import KINDS as STATEMENTS
-from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.trust import Trust
 from protocols.voting.messages import BALLOT_KINDS, LOG_KINDS
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, Codec, Message, Signed, Verified, tag_of

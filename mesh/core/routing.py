@@ -27,6 +27,8 @@ from protocols.blobs.records import RECORDS as BLOB_RECORDS
 from protocols.board_view import BoardOpened, KeysChanged
 from protocols.event_search import KINDS as EVENT_KINDS
 from protocols.event_search import SendEventSearch
+from protocols.features import COMMANDS as FEATURE_COMMANDS
+from protocols.features import KINDS as TASK_KINDS
 from protocols.gossip import commands as gossip_commands
 from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
@@ -87,7 +89,6 @@ from protocols.signals import (
 )
 from protocols.tasks import commands as task_commands
 from protocols.tasks import events as task_events
-from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.tasks.records import RECORDS as TASK_RECORDS
 from protocols.voting import commands as voting_commands
 from protocols.voting import events as voting_events
@@ -398,6 +399,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.BlobChecked: BLOBS,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     task_commands.RetainRuns: TASKS,
+    **dict.fromkeys(FEATURE_COMMANDS, TASKS),
     SendReload: RELOADS,
     TimeSkipped: CLOCK,
     SendEventSearch: EVENTS,

@@ -28,6 +28,7 @@ from protocols.blobs.events import (
     BlobNotFetched,
 )
 from protocols.blobs.messages import CopiesCounted, CopyMessageReceived
+from protocols.chains.messages import ChainReported
 from protocols.credentials import decode_chain
 from protocols.event_search import EventSearchReceived
 from protocols.gossip.events import CredentialOffered
@@ -49,7 +50,6 @@ from protocols.tasks.events import (
     AttemptsRan,
     AttemptsStarted,
     CancelAnswered,
-    ChainReported,
     ChildrenAccepted,
     ChildrenSettled,
     EndsRead,

@@ -112,23 +112,6 @@ class AskLeader(msgspec.Struct, frozen=True):
     wait_ms: int = 0
 
 
-class AwaitChain(msgspec.Struct, frozen=True):
-    """Wait for a posted chain to come to rest, at most for `wait_ms`. `ChainReported` answers.
-
-    Attributes:
-        owner: If given, a chain of another owner counts as unknown.
-        cancel_by: If given, the chain is cancelled in this name first, unless it is at rest.
-        may_be_unposted: It is cancelled even if no post has its id. This is not for an `owner`.
-    """
-
-    request: int
-    chain: bytes
-    wait_ms: int = 0
-    owner: str | None = None
-    cancel_by: str | None = None
-    may_be_unposted: bool = False
-
-
 class ReadEnds(msgspec.Struct, frozen=True):
     """Ask a partition's leader for ended runs. `EndsRead` answers, unless a message is lost."""
 

@@ -6,24 +6,40 @@ of the engine that it uses, and adds their methods to `context.hooks`.
 
 from dataclasses import dataclass
 
+from protocols.board_view import BoardView
 from protocols.identity import Keyring
-from protocols.tasks.context import LeaderContext
+from protocols.tasks.actors.channels import Channels
+from protocols.tasks.context import ClientContext, LeaderContext
+from protocols.tasks.expiry.discarded import DiscardedRows
+from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.work_announcements import Announcements
+from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.timers import Timers
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.topics.led_topics import LedTopics
+from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
 class Engine:
-    """The parts of one peer's task engine that features may call."""
+    """The parts of one peer's task engine that features may call.
+
+    Attributes:
+        context: That of the leader's parts, whose effects wait for commits.
+        clients: That of the parts that send requests to leaders.
+        board: Reads this peer's copy of the blackboard, if it has one.
+    """
 
     context: LeaderContext
     keyring: Keyring
@@ -38,3 +54,14 @@ class Engine:
     watches: ResultWatches
     submissions: Submissions
     registers: Registers
+    clients: ClientContext
+    board: BoardView | None
+    attempts: Attempts
+    stopping: Stopping
+    open_steps: OpenSteps
+    local: LocalStore
+    discarded: DiscardedRows
+    channels: Channels
+    reactions: Reactions
+    topics: LedTopics
+    deliveries: Deliveries

@@ -17,7 +17,6 @@ from protocols.tasks.bounds import (
     Worth,
     Written,
 )
-from protocols.tasks.chain_messages import ChainView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -603,13 +602,6 @@ class WorkAnnounced(msgspec.Struct, frozen=True, tag="tasks.work-announced"):
 
     queue: str
     labels: tuple[str, ...]
-
-
-class ChainReported(msgspec.Struct, frozen=True, tag="tasks.chain-reported"):
-    """The answer to `AwaitChain`: a report of the chain's state, spending, writes and failures."""
-
-    request: int
-    report: ChainView
 
 
 class EndsRead(msgspec.Struct, frozen=True, tag="tasks.ends-read"):

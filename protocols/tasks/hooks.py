@@ -6,14 +6,19 @@ in that order. They must be methods, and not lambdas or functions, because the c
 """
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
+
+import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.events import Settled
 from protocols.tasks.messages import MessageGiven
 from protocols.tasks.parts import Part
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.request_table import RequestTable
+from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import Task
+from protocols.wire import Message
 
 
 class Check(NamedTuple):
@@ -45,13 +50,29 @@ class Hooks:
     def __init__(self) -> None:
         self.requests = RequestTable()
         """The requests that a partition's leader answers."""
+        self.task_requests: dict[type[Message], Callable[[bytes, Any, Task, Now], None]] = {}
+        """The handlers of requests about one task, which get the task once it is in memory."""
+        self.messages: dict[type[msgspec.Struct], Callable[[bytes, Any, Now], None]] = {}
+        """The handlers of other messages from peers."""
+        self.commands: dict[type[msgspec.Struct], Callable[[Any, Now], None]] = {}
+        """The handlers of this peer's commands."""
         self.parts: list[Part] = []
         """The parts with timers, invariants or expiring rows. They wake before the gate does."""
+        self.client_parts: list[Part] = []
+        """The parts that send requests to leaders. They wake after all of the leader's parts."""
         self.role_proofs: list[Callable[[bytes, str, Now], bool]] = []
         """Each says whether the proof that comes with an answer to a question shows a role."""
+        self.early_checks: list[Check] = []
+        """These run first at the gate, also for a task whose start time has not come."""
         self.checks: list[Check] = []
         """These run at the gate once a task's start time has come, before pauses and limits."""
         self.followed_ends: list[Callable[[Sequence[Settled], Now], None]] = []
         """Each gets the ends of the tasks, in any partition, that this leader follows."""
         self.skills: dict[str, BuiltInSkill] = {}
         """The built-in skills, by name."""
+        self.waits: dict[str, Callable[[Task, StepSnapshot, Now], None]] = {}
+        """By kind, who ends a workflow's open step. It is told again at every new leader."""
+        self.stops: list[Callable[[Task, Steps, Now], None]] = []
+        """Each is told when a task with steps or posts has ended, or its undo steps are due."""
+        self.chain_changes: list[Callable[[Now], None]] = []
+        """Each is told when a commit changes the rows of a chain."""

@@ -39,7 +39,6 @@ from protocols.tasks.bounds import (
     TokenLimits,
     Written,
 )
-from protocols.tasks.chain_messages import KINDS as CHAIN_KINDS
 from protocols.tasks.chain_messages import MoreWritten, WrittenParts
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
@@ -1862,5 +1861,5 @@ KINDS = (
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, WorkReady, PostAnnounced,
-    PartsElsewhere, *CHAIN_KINDS,
+    PartsElsewhere,
 )  # fmt: skip

@@ -17,9 +17,6 @@ from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.expiry import ActorExpiry
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.actors.turn_steps import TurnSteps
-from protocols.tasks.chains.answers import ChainAnswers
-from protocols.tasks.chains.cancels import ChainCancels
-from protocols.tasks.chains.open_work import OpenWork
 from protocols.tasks.context import Context, RunsAge
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
@@ -72,7 +69,6 @@ from protocols.tasks.operations.feedback import Feedback
 from protocols.tasks.operations.fork import Forks
 from protocols.tasks.operations.list_questions import AllQuestions
 from protocols.tasks.operations.pause import PauseReplication
-from protocols.tasks.operations.posted_chains import PostedChains
 from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.provider_outages import ProviderOutages
 from protocols.tasks.operations.queries import Queries
@@ -160,7 +156,9 @@ class TaskLeader:
         shelves = Shelves(parameters)
         self.store = store = ResidentTasks(parameters, outbox.changed, shelves)
         self.questions = Questions(store, outbox)
-        self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
+        self.partitions = partitions = LedPartitions(
+            leaders, store, self.questions, outbox, hooks.chain_changes
+        )
         self.context = context = Context(
             me=me, parameters=parameters, version=version, store=store, partitions=partitions,
             catalogue=catalogue, leaders=leaders, outbox=outbox,
@@ -311,25 +309,16 @@ class TaskLeader:
         priorities = Priorities(context, local, gate, self.versions)
         feeders = (self.deliveries, self.reactions)
         self.pause_replication = PauseReplication(context, gate, (self.versions, *feeders))
-        self.posted_chains = PostedChains(context, gate, local)
         self.lookup_handlers = LookupHandlers(
             context, self.actor_calls, self.loader, self.pager, self.queries,
             self.answers, self.run_requests, self.erasure, cancels, priorities,
-            Feedback(context, gate, local, self.records), self.posted_chains,
+            Feedback(context, gate, local, self.records),
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
             context, local, self.queries, self.all_questions, self.redrives
         )
         topic_requests = TopicRequests(
             context, discarded, expiring, self.topics, self.deliveries, self.retention
-        )
-        self.open_work = OpenWork(
-            context, gate.lingering, self.channels, reasons, self.reactions, self.topics,
-            self.deliveries,
-        )  # fmt: skip
-        self.chain_cancels = ChainCancels(context, self.stopping, self.deliveries)
-        self.chains = ChainAnswers(
-            context, discarded, self.reactions, self.open_work, self.chain_cancels, board
         )
         table = hooks.requests
         EngineRequests(context, gate).add_requests(table)
@@ -339,7 +328,6 @@ class TaskLeader:
         ReactionRequests(context, discarded, self.reactions).add_requests(table)
         JoinRequests(context, self.reactions, outcomes).add_requests(table)
         VersionClaims(expiring).add_requests(table)
-        self.chains.add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
         # The upcalls: these parts call one that is built on top of them.
@@ -369,10 +357,10 @@ class TaskLeader:
         """The parts that are notified before those of the features, in this order."""
         self.last_parts: tuple[Part, ...] = (
             exclusion, self.stopping, promotion, self.interrupted, self.consequences,
-            self.gatekeeper, gate.space, self.pause_replication, self.chain_cancels, subtotals,
-            self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
-            self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
-            self.shared, self.strays, self.reports, self.kept_calls,
+            self.gatekeeper, gate.space, self.pause_replication, subtotals, self.settlements,
+            self.watchers, replies, self.questions, partitions, self.backlog, self.dispatcher,
+            self.claims, self.channels, permits, store.adoptions, outbox, self.shared, self.strays,
+            self.reports, self.kept_calls,
         )  # fmt: skip
         """Those that are notified after them."""
 

@@ -51,9 +51,6 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms, ReactionTerms
-from protocols.tasks.chain_messages import ChainStirred, ChainsTold, ChainsWanted
-from protocols.tasks.chains.expiry import ChainExpiry
-from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.engine import Engine
 from protocols.tasks.events import (
     BreakerView,
@@ -186,6 +183,7 @@ class Tasks:
             CommitOutbox(boot, outbox.forsaken, outbox.lags), standby_has, version, board,
         )  # fmt: skip
         self._store = store = leader.store
+        self._hooks = leader.context.hooks
         context, clients = leader.context, leader.context.for_clients(outbox)
         self._ended_runs = EndedRuns(catalogue, leaders, leader.partitions, outbox, leader.outbox)
         self._parts = Parts()
@@ -207,25 +205,22 @@ class Tasks:
         )
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._late_costs = LateCosts(catalogue, leaders, outbox)
-        self._chain_waits = ChainWaits(clients, leader.open_steps)
-        leader.open_steps.await_chain = self._chain_waits.await_step
-        leader.consequences.cancel_chains = self._chain_waits.cancel_posts
-        leader.posted_chains.look_up = self._chain_waits.look_up
-        leader.chain_cancels.complete = self._chain_waits.complete_cancel
-        chain_expiry = ChainExpiry(context, leader.open_work, leader.chains, self._chain_waits)
-        leader.partitions.watch_chains = chain_expiry.watch
         engine = Engine(
             context=context, keyring=keyring, trust=trust, gate=leader.gate, pools=leader.pools,
             outcomes=leader.outcomes, timers=leader.timers, budgets=leader.budgets,
             reasons=leader.reasons, announcements=leader.announcements, watches=watches,
-            submissions=leader.submissions, registers=leader.registers,
+            submissions=leader.submissions, registers=leader.registers, clients=clients,
+            board=board, attempts=leader.attempts, stopping=leader.stopping,
+            open_steps=leader.open_steps, local=leader.local, discarded=leader.discarded,
+            channels=leader.channels, reactions=leader.reactions, topics=leader.topics,
+            deliveries=leader.deliveries,
         )  # fmt: skip
         attach_features(engine)
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.first_parts, *context.hooks.parts,
             *leader.last_parts, self._board_claims, self._step_client, self._cache, self._streams,
             leaders, watches, self._lookups, self._requests, self._surveys, self._submissions,
-            self._imports, self._quoting, chain_expiry, self._chain_waits, self._late_costs,
+            self._imports, self._quoting, *context.hooks.client_parts, self._late_costs,
             self._agent_breakers,
         )  # fmt: skip
         self._phases = Phases(
@@ -265,11 +260,14 @@ class Tasks:
             self._worker.extend_vector(command)
             return ()
         handler = self._COMMANDS.get(type(command))
-        if handler is None:
+        if handler is not None:
+            handler(self, command, now)
+        elif type(command) in self._hooks.commands:
+            self._hooks.commands[type(command)](command, now)
+        else:
             raise Refused(
                 "UnknownCommand", f"the tasks protocol has no command {type(command).__name__}"
             )
-        handler(self, command, now)
         if not self._phases.finished_at and type(command) is commands.WaitingSkillsSeen:
             return ()  # This is part of restoring, and no timer may run before `FreezeLocalStore`.
         if type(command) in FOR_THE_WORKER:
@@ -286,13 +284,14 @@ class Tasks:
         asked = self._ASKED.get(kind)
         if asked is not None:
             asked(self._leader, link, message, now)
-        else:
-            handler = self._MESSAGES.get(kind)
-            if handler is None:
-                return ()
+        elif (handler := self._MESSAGES.get(kind)) is not None:
             handler(self, link, message, now)
             if kind in FOR_THE_WORKER:
                 return self._phases.finish_worker_input(now)
+        elif kind in self._hooks.messages:
+            self._hooks.messages[kind](link, message, now)
+        else:
+            return ()
         return self._phases.finish_input(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
@@ -959,7 +958,6 @@ class Tasks:
         commands.AskLeader: lambda self, command, now: self._requests.ask(
             command, now.monotonic_ns
         ),
-        commands.AwaitChain: lambda self, command, now: self._chain_waits.want(command, now),
         commands.ReadEnds: lambda self, command, now: self._ended_runs.read(command, now),
         **dict.fromkeys(
             (commands.LookUpTask, commands.CancelTasks, commands.AskAboutRun, commands.SendToTask),
@@ -1016,7 +1014,6 @@ class Tasks:
         messages.LeaderRequest: lambda of, link, message, now: of.partition_handlers.answer(
             link, message, now
         ),
-        ChainsWanted: lambda of, link, message, now: of.chains.wanted(link, message, now),
         messages.PausesTold: lambda of, link, message, now: of.pause_replication.told(
             link, message, now
         ),
@@ -1093,8 +1090,6 @@ class Tasks:
         messages.LeaderAnswer: lambda self, link, message, now: self._requests.answered(
             link, message, now.monotonic_ns
         ),
-        ChainsTold: lambda self, link, told, now: self._chain_waits.told(link, told, now),
-        ChainStirred: lambda self, link, message, now: self._chain_waits.stirred(message, now),
         messages.WorkReady: lambda self, link, ready, now: self._outbox.emit(
             WorkAnnounced(ready.queue, ready.labels)
         ),

@@ -26,8 +26,9 @@ from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.sessions import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.views.core_views import Views
+from protocols.chains.messages import AwaitChain
 from protocols.identity import text_id
-from protocols.tasks.commands import AwaitChain, CancelTasks, RedriveTasks, SubmitTasks
+from protocols.tasks.commands import CancelTasks, RedriveTasks, SubmitTasks
 from protocols.tasks.events import ChildrenAccepted, SubmissionRefused, TasksAccepted
 from protocols.voting.commands import CastAnswer, PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone

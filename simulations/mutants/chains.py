@@ -4,10 +4,10 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from protocols.tasks.chain_messages import ChainQuery
-from protocols.tasks.chains import waits
-from protocols.tasks.chains.answers import ChainAnswers
-from protocols.tasks.chains.verdicts import Snapshot
+from protocols.chains import waits
+from protocols.chains.answers import ChainAnswers
+from protocols.chains.messages import ChainQuery
+from protocols.chains.verdicts import Snapshot
 from simulations.mutants.patches import Mutant, Patch, Patches
 
 

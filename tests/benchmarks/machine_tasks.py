@@ -19,11 +19,12 @@ from typing import Any
 import msgspec
 
 from mesh.definitions.limits import DRAWN_MARK
+from protocols import features
 from protocols.effects import Effect, Perform, Persist, Send
 from protocols.features import attach_features
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import SlotsGranted, SlotsWon
-from protocols.tasks import commands, events, messages
+from protocols.tasks import commands, events
 from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows.rows import leads_nothing
@@ -40,7 +41,7 @@ PENDING = 1_000
 SLOTS = 4
 CUSTODIAN, WORKERS = b"c" * 32, (b"v" * 32, b"w" * 32)
 SPEC = SkillSpec("noop", "1", b"{}", b"{}")
-KINDS = Codec(messages.KINDS)
+KINDS = Codec(features.KINDS)
 
 
 class Bench:

@@ -15,7 +15,6 @@ from protocols.tasks.messages import (
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
 from protocols.tasks.operations.feedback import Feedback
-from protocols.tasks.operations.posted_chains import PostedChains
 from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.run_requests import RunRequests
@@ -43,7 +42,6 @@ class LookupHandlers:
         cancels: Cancels,
         priorities: Priorities,
         feedback: Feedback,
-        posts: PostedChains,
     ) -> None:
         self._store = context.store
         self._partitions = context.partitions
@@ -58,7 +56,7 @@ class LookupHandlers:
         self._cancels = cancels
         self._priorities = priorities
         self._feedback = feedback
-        self._posts = posts
+        self._of_features = context.hooks.task_requests
         self._outbox = context.outbox
         self._leaders = context.leaders
 
@@ -132,8 +130,8 @@ class LookupHandlers:
                     self._pager.pin(task, now)
             case messages.FeedbackWanted():
                 self._feedback.answer(link, message, task, now)
-            case messages.PostAnnounced():
-                self._posts.answer(link, message, task, now)
+            case _ if type(message) in self._of_features:
+                self._of_features[type(message)](link, message, task, now)
             case messages.EraseWanted():
                 self._erasure.answer(link, message, task, now)
             case messages.AnswerGiven():

@@ -4,7 +4,7 @@ After a post, the task records a `REST` step that ends at once with the value `O
 then the task's own, like a child, except while its last wait for it has ended.
 
 No such step exists while the post is under way, for a post inside a step, or after `ctx.go_on` has
-cleared the history. So the task's account lists those chains (`operations/posted_chains.py`).
+cleared the history. So the task's account lists those chains (`chains/posted_chains.py`).
 """
 
 from protocols.tasks.messages import OPEN, OWN, REST

@@ -286,8 +286,9 @@ class Gatekeeper(TimedPart):
             if until := built_in.advance(task, now):
                 self._put_off(task, until)
             return False
-        if bounds.event is not None and self._deliveries.stop_if_cancelled(task, now):
-            return False
+        for bound, admits in self._hooks.early_checks:
+            if getattr(bounds, bound) and not admits(task, now):
+                return False
         if envelope.stands_for:
             if self._gate.holds_actor_call(task):
                 return False

@@ -37,8 +37,6 @@ class LedPartitions(Part):
 
     load_family: Callable[[Partition, str, PagedOut, Now, bool], bool]
     """An upcall to the loader, which loads a paged-out task with its family."""
-    watch_chains: Callable[[Now], None]
-    """An upcall: has the chains that were just stored deleted in time."""
 
     def __init__(
         self,
@@ -46,7 +44,9 @@ class LedPartitions(Part):
         store: ResidentTasks,
         questions: Questions,
         outbox: CommitOutbox,
+        chain_changes: list[Callable[[Now], None]],
     ) -> None:
+        self._chain_changes = chain_changes
         self._leaders = leaders
         self._store = store
         self._questions = questions
@@ -278,7 +278,8 @@ class LedPartitions(Part):
             led = self.by_number[number]
             if led.chains.has_changes:
                 led.chains.finish_input(now.wall_ns)
-                self.watch_chains(now)
+                for note_change in self._chain_changes:
+                    note_change(now)
             led.commit(must_confirm)
         self._touched.clear()
         self.loaded_bytes = 0

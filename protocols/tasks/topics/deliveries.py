@@ -54,7 +54,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions, follows_deployments
 from protocols.tasks.reactions.reactions import VALUE_BYTES, Reactions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
-from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, Task
+from protocols.tasks.state.task import DEAD, DONE, FINISHED, Task
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.retention import Retention
@@ -182,16 +182,6 @@ class Deliveries(Feeder[Subscription]):
         return Group(envelope, template.known, [Planned(task, spec)])
 
     # At the gate.
-
-    def stop_if_cancelled(self, task: Task, now: Now) -> bool:
-        """Cancel a task whose chain is cancelled, and return whether it has. Undo steps go on."""
-        led = self._partitions.by_number.get(task.partition)
-        found = led and task.ending is None and led.chains.cancelled(task.envelope.cause)
-        if found:
-            chain, mark = found
-            text = f"its chain {chain.hex()} was cancelled" + f" by {mark.by}" * bool(mark.by)
-            self._attempts.stop(task, CANCELLED, "Cancelled", text, now)
-        return bool(found)
 
     def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
         """Return whether a delivery or a reaction's task may pass the gate.

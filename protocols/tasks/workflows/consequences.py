@@ -6,7 +6,7 @@ happens before any new work starts, except that very many children are stopped i
 keeps those from starting meanwhile.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -67,9 +67,6 @@ SUPERSEDED = "an earlier attempt of its parent gave the result"
 class Consequences(Part):
     """Applies the consequences of the ends of one leader's tasks and attempts."""
 
-    cancel_chains: Callable[[Task, Steps, Now], None]
-    """An upcall: cancels the posted chains that stop with a task."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -82,6 +79,7 @@ class Consequences(Part):
         gate: Gate,
     ) -> None:
         self._gate = gate
+        self._stops = context.hooks.stops
         self._parameters = context.parameters
         self._store = context.store
         self._partitions = context.partitions
@@ -156,7 +154,8 @@ class Consequences(Part):
                 self._open_steps.wait(task, steps.by_place[place], now)
         elif change.what == UNDO_DUE:
             if task.state in UNFINISHED:
-                self.cancel_chains(task, steps_of(task), now)
+                for note_stop in self._stops:
+                    note_stop(task, steps_of(task), now)
                 self._withdrawals.wind_down(task, now)
         elif change.what == LATE:
             assert steps is not None, "nothing-below: it had no steps"
@@ -229,7 +228,8 @@ class Consequences(Part):
                         most = self._parameters.family_tasks
                         set_apart(self._store, led, parent, ended, task, most)
         if steps is not None or task.account.posts:
-            self.cancel_chains(task, steps or steps_of(task), now)
+            for note_stop in self._stops:
+                note_stop(task, steps or steps_of(task), now)
         if steps is not None:
             self._close(task, steps)
         self._local.ended(task)

@@ -9,7 +9,7 @@ Invariants:
 """
 
 import heapq
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 
 import msgspec
 
@@ -52,9 +52,6 @@ from protocols.wire import encode
 class OpenSteps(Part):
     """Opens and ends the sleeps, questions, receives and other waits of one leader's tasks."""
 
-    await_chain: Callable[[Task, StepSnapshot, Now], None]
-    """An upcall: has a `REST` step ended when its chain is at rest."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -71,6 +68,7 @@ class OpenSteps(Part):
         self._questions = questions
         self._replies = replies
         self._local = local
+        self._waits = context.hooks.waits
         self._outbox = context.outbox
         self._clock: list[tuple[int, int, Task, str]] = []
         """Steps that end by the wall clock: a heap with lazy deletion."""
@@ -162,9 +160,9 @@ class OpenSteps(Part):
             self._questions.opened(task, step)
 
     def _time(self, task: Task, step: StepSnapshot, now: Now) -> None:
-        """Set the timer of a step that has a due time, and begin to wait for its chain."""
-        if step.kind == REST:
-            self.await_chain(task, step, now)
+        """Set the timer of a step that has a due time, and tell the feature that ends it."""
+        if step.kind in self._waits:
+            self._waits[step.kind](task, step, now)
         if step.due_wall_ns:
             self._order += 1
             due, left = step.due_wall_ns, max(0, step.due_wall_ns - now.wall_ns)

@@ -18,8 +18,8 @@ from functools import partial
 
 import msgspec
 
+from protocols.chains.waits import POSTER
 from protocols.machine import MILLISECOND_NS, Instant
-from protocols.tasks.chains.waits import POSTER
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import (
     AttemptsStarted,

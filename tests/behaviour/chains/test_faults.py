@@ -14,10 +14,9 @@ from mesh.core.settings import CoreSettings
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.messages import Delta, Push
-from protocols.errors import Refused as RefusedRequest
-from protocols.machine import SECOND_NS
-from protocols.tasks.actors.calls import ActorCalls
-from protocols.tasks.chain_messages import (
+from protocols.chains import answers, cancels, expiry, verdicts
+from protocols.chains.messages import (
+    AwaitChain,
     ChainTasks,
     ForgetChain,
     ListChainTasks,
@@ -25,8 +24,9 @@ from protocols.tasks.chain_messages import (
     Posted,
     home_of,
 )
-from protocols.tasks.chains import answers, cancels, expiry, verdicts
-from protocols.tasks.commands import AwaitChain
+from protocols.errors import Refused as RefusedRequest
+from protocols.machine import SECOND_NS
+from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.reactions import reactions, share
 from protocols.tasks.reactions.reactions import Reactions
@@ -121,15 +121,14 @@ def test_a_partition_that_does_not_answer_means_not_yet():
 
 @pytest.mark.parametrize("unanswered", [1, 1000])
 def test_an_erasure_does_not_take_an_unanswered_wave_for_open_work(monkeypatch, unanswered):
+    lost, answer = [], answers.ChainAnswers.wanted
+    monkeypatch.setattr(
+        answers.ChainAnswers, "wanted", lambda *given: lost.pop() if lost else answer(*given)
+    )
     with TokenMesh(peers=1, agents=agent, seed=1) as mesh:
         chain = mesh.client.board.post({"other/1": 1})
         assert chain.wait().state == "done"
-        waves, answer = itertools.count(), answers.ChainAnswers.wanted
-        monkeypatch.setattr(
-            answers.ChainAnswers,
-            "wanted",
-            lambda *given: None if next(waves) < unanswered else answer(*given),
-        )
+        lost += [None] * unanswered
         if unanswered == 1:
             chain.erase()
             with pytest.raises(Refused, match="UnknownChain"):

@@ -11,7 +11,7 @@ from mesh.local.grants import Grant
 from mesh.runtime.access.chains import shown
 from mesh.testing import LocalMesh, replay
 from mesh.web.chain_rows import incomplete_of
-from protocols.tasks.chains import answers
+from protocols.chains import answers
 
 agent = Agent("scans")
 runs = Counter()

@@ -4,8 +4,8 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.core.settings import CoreSettings
+from protocols.chains import expiry
 from protocols.machine import SECOND_NS
-from protocols.tasks.chains import expiry
 from protocols.tasks.limits.spending_reports import SpendingReports
 from protocols.tasks.parameters import TaskParameters
 from simulations.world.replica_disks import image_of, replicas_in

@@ -6,7 +6,7 @@ from mesh import Agent, Context, TaskFailed
 from mesh.agent import current_context
 from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.chains import ChainService
-from protocols.tasks.operations import posted_chains
+from protocols.chains import posted_chains
 from tests.support.local_mesh.token_mesh import TokenMesh
 
 

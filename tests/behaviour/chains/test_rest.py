@@ -8,9 +8,9 @@ from mesh import Refused
 from mesh.definitions.limits import LISTED_WRITES_LIMIT
 from mesh.local.requests.board_requests import Edits
 from protocols.board_view import LARGE_OPS, Extent
+from protocols.chains import answers, open_work, waits
+from protocols.chains.messages import AwaitChain
 from protocols.tasks.causes import decode_cause
-from protocols.tasks.chains import answers, open_work, waits
-from protocols.tasks.commands import AwaitChain
 from tests.behaviour.chains.swarm import agent, began, pending, repaired
 from tests.support.local_mesh.token_mesh import TokenMesh
 

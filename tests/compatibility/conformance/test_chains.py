@@ -4,16 +4,22 @@ import msgspec
 import pytest
 
 from protocols.board_vectors import joined
-from protocols.tasks import chain_messages as chains
+from protocols.chains import messages as chains
 from protocols.tasks.bounds import NOTHING
+from protocols.tasks.chain_messages import (
+    ChainFailure,
+    ChainHead,
+    ChainMark,
+    ChainStirred,
+)
 from protocols.tasks.rows import chain_rows
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.wire import encode
 
 ID, KEY = b"i" * 16, b"k" * 16
-HEAD, MARK = chains.ChainHead(KEY, "o", b"f", ID, 7, True), chains.ChainMark("me", False)
+HEAD, MARK = ChainHead(KEY, "o", b"f", ID, 7, True), ChainMark("me", False)
 LISTS = chains.ChainLists(
-    (("entry", "a/1"), ("topic", "t")), (chains.ChainFailure("t", "s", "a/1", "Oops"),),
+    (("entry", "a/1"), ("topic", "t")), (ChainFailure("t", "s", "a/1", "Oops"),),
     (chains.ChainPending("entry", "r", "a/1", "why", "t"),), True,
 )  # fmt: skip
 READING = chains.ChainReading(
@@ -34,7 +40,7 @@ FROZEN = (
         ["tasks.chains-wanted", 1, [2], [[ID, b"v", [KEY], True, ["me", False]]]],
     ),
     (chains.ChainsTold(1, (2,), ((READING,),)), ["tasks.chains-told", 1, [2], [[PLAIN_READING]]]),
-    (chains.ChainStirred(ID, 2), ["tasks.chain-stirred", ID, 2]),
+    (ChainStirred(ID, 2), ["tasks.chain-stirred", ID, 2]),
     (
         chains.PostChain(ID, KEY, "o", b"f", b"v", ("a/1",)),
         ["chains.post", ID, KEY, "o", b"f", b"v", ["a/1"]],

@@ -19,6 +19,7 @@ import msgspec
 
 from mesh.core.routing import PARTITIONS, TASKS, route
 from mesh.definitions.limits import DRAWN_MARK
+from protocols import features
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
 from protocols.errors import Refused
 from protocols.features import attach_features
@@ -47,7 +48,7 @@ from protocols.signals import (
     SlotsWanted,
     SlotsWon,
 )
-from protocols.tasks import commands, events, messages
+from protocols.tasks import commands, events
 from protocols.tasks.events import Settled, TaskView
 from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.messages import NIL, Outcome
@@ -64,7 +65,7 @@ from tests.support.protocols.ring_overlay import RingOverlay
 from tests.support.tasks.keys import MESH, KeyOf
 
 WALL = 1_700_000_000 * SECOND_NS
-CODEC = Codec(messages.KINDS)
+CODEC = Codec(features.KINDS)
 RECORD_DECODER: Any = msgspec.msgpack.Decoder(functools.reduce(operator.or_, RECORDS))
 FIRST_BOOT = 1
 HOUR_NS = 3600 * SECOND_NS

@@ -59,14 +59,11 @@ from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.board_vectors import joined
 from protocols.board_view import SeenVersion
-from protocols.errors import Refused
-from protocols.tasks.bounds import Amounts
-from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
-from protocols.tasks.chain_messages import (
+from protocols.chains.messages import (
     AddWrites,
-    ChainFailure,
-    ChainGap,
+    AwaitChain,
     ChainPending,
+    ChainReported,
     ChainTasks,
     ChainView,
     ForgetChain,
@@ -78,8 +75,12 @@ from protocols.tasks.chain_messages import (
     chain_id,
     home_of,
 )
-from protocols.tasks.commands import AwaitChain, ListTasks
-from protocols.tasks.events import ChainReported, RunAnswered, TaskLookedUp, TasksListed
+from protocols.errors import Refused
+from protocols.tasks.bounds import Amounts
+from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
+from protocols.tasks.chain_messages import ChainFailure, ChainGap
+from protocols.tasks.commands import ListTasks
+from protocols.tasks.events import RunAnswered, TaskLookedUp, TasksListed
 from protocols.tasks.messages import PostAnnounced, Selection
 from protocols.tasks.reactions.kept_states import EDIT, EXPIRY
 from protocols.wire import NameField, encode

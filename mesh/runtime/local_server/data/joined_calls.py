@@ -11,7 +11,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.waits import Waits
-from protocols.tasks.chain_messages import FailedCall, FailedCalls, FollowCalls
+from protocols.chains.messages import FailedCall, FailedCalls, FollowCalls
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp, TaskView
 from protocols.tasks.state.task import DONE

@@ -6,9 +6,9 @@
 from contextlib import suppress
 
 from mesh.runtime.local_server.data.registers import RegisterService
+from protocols.chains.messages import ChainView
 from protocols.errors import Refused
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, SECONDS, Amounts
-from protocols.tasks.chain_messages import ChainView
 
 MARK = "before_ledger"
 """Marks the report of such a chain. Its poster is charged when it gets that report."""

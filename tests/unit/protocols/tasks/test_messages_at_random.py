@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from msgspec import inspect
 
+from protocols import features
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, messages
@@ -63,7 +64,7 @@ def test_no_message_breaks_a_machine(seed: int) -> None:
     rng = random.Random(seed)
     made = founded(echo(200 * MILLISECOND_NS), workers="abcd", partitions=2, seed=seed)
     liar = Liar(rng, made)
-    kinds = [inspect.type_info(kind) for kind in messages.KINDS]
+    kinds = [inspect.type_info(kind) for kind in features.KINDS]
     for count in range(1000):
         if count % 100 == 0:
             for name in "abc":

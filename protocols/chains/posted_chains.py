@@ -1,15 +1,15 @@
 """Tells a task's leader of a chain before that task's post writes the entries.
 
 So a cancel of the task finds the chain, even if no step has recorded it yet, or ever will
-(`lifecycle/own_posts.py`). A post that comes after the cancel is refused, and writes nothing.
+(`tasks/lifecycle/own_posts.py`). A post that comes after the cancel is refused, and writes nothing.
 """
 
-from collections.abc import Callable
 from functools import partial
 
+from protocols.chains.messages import RUNNING, ChainView
+from protocols.chains.waits import ChainWaits
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.chain_messages import RUNNING, ChainView
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.own_posts import is_stopped, unrecorded_chains
 from protocols.tasks.messages import PENDING, PostAnnounced, Redirect, RunAnswer
@@ -26,14 +26,14 @@ KEPT_UNCHECKED, CHECKED_AT_ONCE = 16, 4
 class PostedChains:
     """Records which chains a task is about to post, so that cancelling the task cancels them."""
 
-    look_up: Callable[[bytes, Callable[[ChainView, Now], None], Now], None]
-    """An upcall: finds the present state of a chain."""
-
-    def __init__(self, context: LeaderContext, gate: Gate, local: LocalStore) -> None:
+    def __init__(
+        self, context: LeaderContext, gate: Gate, local: LocalStore, waits: ChainWaits
+    ) -> None:
         self._store = context.store
         self._outbox = context.outbox
         self._gate = gate
         self._local = local
+        self._waits = waits
 
     def answer(self, link: bytes, post: PostAnnounced, task: Task, now: Now) -> None:
         """Record a chain as posted by the task, or refuse the post, and answer the sender."""
@@ -57,7 +57,7 @@ class PostedChains:
             return
         checked = chains[:CHECKED_AT_ONCE] if len(chains) > KEPT_UNCHECKED else []
         for chain in checked:
-            self.look_up(chain, partial(self._forget_if_at_rest, task), now)
+            self._waits.look_up(chain, partial(self._forget_if_at_rest, task), now)
         is_full = len(chains) >= UNRECORDED_LIMIT
         added = () if is_full else (post.chain,)
         self._note(task, (*chains[len(checked) :], *checked, *added))

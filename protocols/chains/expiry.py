@@ -9,11 +9,11 @@ until that row expires in the same way. To erase an owner's chains, a peer pages
 of every partition.
 """
 
+from protocols.chains.answers import ChainAnswers
+from protocols.chains.messages import RUNNING, UNKNOWN, ChainView
+from protocols.chains.open_work import OpenWork
+from protocols.chains.waits import ChainWaits
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.chain_messages import RUNNING, UNKNOWN, ChainView
-from protocols.tasks.chains.answers import ChainAnswers
-from protocols.tasks.chains.open_work import OpenWork
-from protocols.tasks.chains.waits import ChainWaits
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart

@@ -25,16 +25,10 @@ from msgspec.structs import replace
 
 from mesh.definitions.written_parts import joined_parts
 from protocols.board_vectors import joined
-from protocols.tasks import chain_messages as states
+from protocols.chains import messages as states
+from protocols.chains.messages import ChainLists, ChainPending, ChainReading, ChainView
 from protocols.tasks.bounds import total
-from protocols.tasks.chain_messages import (
-    ChainFailure,
-    ChainLists,
-    ChainPending,
-    ChainReading,
-    ChainView,
-    WrittenParts,
-)
+from protocols.tasks.chain_messages import ChainFailure, WrittenParts
 from protocols.tasks.reactions.reactions import AWAY_NS, LOST_NS
 
 POSTING_MS = 60_000

@@ -36,26 +36,25 @@ from collections.abc import Callable
 
 import msgspec
 
-from protocols.errors import Refused
-from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.chain_messages import (
+from protocols.chains.messages import (
     QUERIES_LIMIT,
     RUNNING,
     UNKNOWN,
-    ChainMark,
+    AwaitChain,
     ChainQuery,
     ChainReading,
-    ChainStirred,
+    ChainReported,
     ChainsTold,
     ChainsWanted,
     ChainView,
     home_of,
 )
-from protocols.tasks.chains.open_work import holds_of
-from protocols.tasks.chains.verdicts import Snapshot
-from protocols.tasks.commands import AwaitChain
+from protocols.chains.open_work import holds_of
+from protocols.chains.verdicts import Snapshot
+from protocols.errors import Refused
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.chain_messages import ChainMark, ChainStirred
 from protocols.tasks.context import ClientContext
-from protocols.tasks.events import ChainReported
 from protocols.tasks.lifecycle.own_posts import chains_to_cancel
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -273,7 +272,7 @@ class ChainWaits(TimedPart):
         if self._have_leaders_changed or self._unsure:
             self.due = 0
 
-    def stirred(self, message: ChainStirred, now: Now) -> None:
+    def stirred(self, link: bytes, message: ChainStirred, now: Now) -> None:
         """Record that a chain's tasks in one partition have ended, and poll at once if all have."""
         for waiter in self._waiters.get(message.chain, ()):
             waiter.stirred.add(message.partition)

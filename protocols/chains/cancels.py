@@ -15,18 +15,19 @@ or of an ancestor cancels no chain, because a redrive could not resume it.
 """
 
 from collections import deque
-from collections.abc import Callable
 
+from protocols.chains.messages import home_of
+from protocols.chains.waits import ChainWaits
 from protocols.machine import Now
-from protocols.tasks.chain_messages import ChainMark, home_of
+from protocols.tasks.chain_messages import ChainMark
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.rows.chain_rows import OPEN, TASK
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.task import UNFINISHED, Task
-from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
 
 TASKS_PER_STEP, SEARCHED_PER_STEP = 64, 1024
 
@@ -37,15 +38,15 @@ class ChainCancels(TimedPart):
     Its progress is not stored. After a failover, the next wave brings the cancellation again.
     """
 
-    complete: Callable[[bytes, int, Now], None]
-    """An upcall: has a partition complete the cancellation of a chain."""
-
-    def __init__(self, context: LeaderContext, stopping: Stopping, deliveries: Deliveries) -> None:
+    def __init__(
+        self, context: LeaderContext, attempts: Attempts, stopping: Stopping, waits: ChainWaits
+    ) -> None:
         self._store = context.store
         self._partitions = context.partitions
         self._leaders = context.leaders
         self._stopping = stopping
-        self._deliveries = deliveries
+        self._attempts = attempts
+        self._waits = waits
         self._sweeps: dict[tuple[int, bytes], bytes] = {}
         """By partition and chain, the last open task that has been listed."""
         self._listed: deque[tuple[int, str]] = deque()
@@ -71,11 +72,25 @@ class ChainCancels(TimedPart):
             self._partitions.change(led.number).chains.set_mark(chain, mark)
             self._must_search |= not mark.is_posted  # Its paged-out tasks end at the gate.
             if home_of(chain, self._leaders.count) == led.number:
-                self.complete(chain, led.number, now)
+                self._waits.complete_cancel(chain, led.number, now)
         if tally is not None and TASK in tally.open:
             self._sweeps.setdefault((led.number, chain), b"")
         if self._sweeps or self.is_searching:
             self.due = now.monotonic_ns
+
+    def admits(self, task: Task, now: Now) -> bool:
+        """Return whether a delivery may pass the gate. If its chain is cancelled, so is it."""
+        return not self._cancel_if_marked(task, now)
+
+    def _cancel_if_marked(self, task: Task, now: Now) -> bool:
+        """Cancel a task whose chain is cancelled, and return whether it has. Undo steps go on."""
+        led = self._partitions.by_number.get(task.partition)
+        found = led and task.ending is None and led.chains.cancelled(task.envelope.cause)
+        if found:
+            chain, mark = found
+            text = f"its chain {chain.hex()} was cancelled" + f" by {mark.by}" * bool(mark.by)
+            self._attempts.stop(task, CANCELLED, "Cancelled", text, now)
+        return bool(found)
 
     def wake(self, now: Now) -> None:
         """Stop the next batch of the cancelled chains' tasks."""
@@ -117,7 +132,7 @@ class ChainCancels(TimedPart):
         envelope = task.envelope
         if not envelope.parent:
             if envelope.stands_for or not task.turn.callers:
-                self._deliveries.stop_if_cancelled(task, now)
+                self._cancel_if_marked(task, now)
             return
         parent = self._store.tasks.get(envelope.parent)
         is_alone = parent is None or parent.state not in UNFINISHED

@@ -41,10 +41,10 @@ import msgspec
 
 from mesh.definitions.limits import PERMITS_PREFIX
 from mesh.definitions.topic_format import BOARD_TOPIC
+from protocols.chains.messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending, FailedCall
 from protocols.machine import Now
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in
-from protocols.tasks.chain_messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending, FailedCall
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST

@@ -9,18 +9,13 @@ from typing import Literal
 import msgspec
 
 from protocols.board_view import BoardView
-from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.chain_messages import (
+from protocols.chains.cancels import ChainCancels
+from protocols.chains.messages import (
     FAILED_LIMIT,
     NOTICES_LIMIT,
     PENDING_LIMIT,
     POSTED_LIMIT,
-    WRITTEN_LIMIT,
     AddWrites,
-    ChainFailure,
-    ChainGap,
-    ChainHead,
     ChainLists,
     ChainQuery,
     ChainReading,
@@ -36,11 +31,12 @@ from protocols.tasks.chain_messages import (
     OwnedChains,
     PostChain,
     Posted,
-    Target,
     home_of,
 )
-from protocols.tasks.chains.cancels import ChainCancels
-from protocols.tasks.chains.open_work import Item, OpenWork
+from protocols.chains.open_work import Item, OpenWork
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.chain_messages import WRITTEN_LIMIT, ChainFailure, ChainGap, ChainHead, Target
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.reactions.reactions import Reactions

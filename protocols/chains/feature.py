@@ -1,0 +1,44 @@
+"""Attaches posted chains to the task engine."""
+
+from protocols.chains.answers import ChainAnswers
+from protocols.chains.cancels import ChainCancels
+from protocols.chains.expiry import ChainExpiry
+from protocols.chains.messages import AwaitChain, ChainsTold, ChainsWanted
+from protocols.chains.open_work import OpenWork
+from protocols.chains.posted_chains import PostedChains
+from protocols.chains.waits import ChainWaits
+from protocols.tasks.chain_messages import ChainStirred
+from protocols.tasks.engine import Engine
+from protocols.tasks.hooks import Check
+from protocols.tasks.messages import REST, PostAnnounced
+
+
+def attach_chains(engine: Engine) -> None:
+    """Let clients and workflows wait for chains, and have leaders report, cancel and erase them."""
+    context, hooks = engine.context, engine.context.hooks
+    reactions, topics, deliveries = engine.reactions, engine.topics, engine.deliveries
+
+    waits = ChainWaits(engine.clients, engine.open_steps)
+    hooks.commands[AwaitChain] = waits.want
+    hooks.messages[ChainsTold] = waits.told
+    hooks.messages[ChainStirred] = waits.stirred
+    hooks.waits[REST] = waits.await_step
+
+    cancels = ChainCancels(context, engine.attempts, engine.stopping, waits)
+    posts = PostedChains(context, engine.gate, engine.local, waits)
+    hooks.parts.append(cancels)
+    hooks.early_checks.append(Check("event", cancels.admits))
+    hooks.task_requests[PostAnnounced] = posts.answer
+    hooks.stops.append(waits.cancel_posts)
+
+    open_work = OpenWork(
+        context, engine.gate.lingering, engine.channels, engine.reasons, reactions, topics,
+        deliveries,
+    )  # fmt: skip
+    answers = ChainAnswers(context, engine.discarded, reactions, open_work, cancels, engine.board)
+    answers.add_requests(hooks.requests)
+    hooks.messages[ChainsWanted] = answers.wanted
+
+    expiry = ChainExpiry(context, open_work, answers, waits)
+    hooks.chain_changes.append(expiry.watch)
+    hooks.client_parts += (expiry, waits)
