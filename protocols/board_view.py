@@ -4,6 +4,9 @@ from typing import Annotated, NamedTuple, Protocol
 
 import msgspec
 
+from mesh.definitions.limits import UNDECODABLE
+from mesh.definitions.where import Where, matches
+
 LARGE_OPS = 256
 """A key with more live ops than this is not read again for every change."""
 
@@ -152,3 +155,11 @@ class BoardView(Protocol):
 
     def is_catching_up(self, now: int) -> bool:
         """Return whether it is fetching ops from a member."""
+
+
+def passes(version: KeyVersion, where: Where) -> bool:
+    """Return whether an entry's value passes a reaction's `where=` filter, if it has one."""
+    try:
+        return not where or matches(where, msgspec.msgpack.decode(version.value))
+    except UNDECODABLE:
+        return False

@@ -28,8 +28,8 @@ from protocols.partitions.membership.members import site_at
 from protocols.partitions.routes import Generation
 from protocols.partitions.storage.layout import ReplicaRecord
 from protocols.partitions.storage.store import Change, ChangeRows, Write
+from protocols.reactions.share import restored_row
 from protocols.tasks.placement.pause import PAUSED
-from protocols.tasks.reactions.share import restored_row
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import GENESIS, TOKENS_PER_MS

@@ -25,7 +25,7 @@ from protocols.backups import Backups
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blobs.blobs import Blobs
 from protocols.event_search import EventSearch
-from protocols.features import attach_features
+from protocols.features import Features, attach_features
 from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
@@ -48,7 +48,7 @@ class Machines(NamedTuple):
 
     gossip: Gossip
     auction: Auction
-    tasks: Tasks
+    tasks: Tasks[Features]
     board: Blackboard
     voting: Ballots
     log: Log

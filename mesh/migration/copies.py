@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from mesh.core.schemas import compile_schema
 from mesh.migration.old_records import Reader, TasksCopiedRecorded
-from protocols.features import attach_features
+from protocols.features import Features, attach_features
 from protocols.identity import Ed25519Keyring
 from protocols.machine import Now
 from protocols.tasks.parameters import NEVER, TaskParameters
@@ -76,7 +76,7 @@ def restore(records: Sequence[msgspec.Struct], peer: bytes, reader: Reader, now:
     return {copy.id: copy for copy in copies}
 
 
-def _restored(records: Iterable[msgspec.Struct], now: Now) -> Tasks | None:
+def _restored(records: Iterable[msgspec.Struct], now: Now) -> Tasks[Features] | None:
     keyring, rng = Ed25519Keyring(NOBODY, NOBODY), random.Random(0)
     trust = Trust(NOBODY)
     machine = Tasks(

@@ -36,11 +36,11 @@ from protocols.chains.messages import (
 from protocols.chains.open_work import Item, OpenWork
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.reactions.reactions import Reactions
+from protocols.reactions.share import Share
 from protocols.tasks.chain_messages import WRITTEN_LIMIT, ChainFailure, ChainGap, ChainHead, Target
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
-from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.reactions.share import Share
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.chain_rows import (
     FAILURES,

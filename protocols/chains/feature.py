@@ -7,16 +7,17 @@ from protocols.chains.messages import AwaitChain, ChainsTold, ChainsWanted
 from protocols.chains.open_work import OpenWork
 from protocols.chains.posted_chains import PostedChains
 from protocols.chains.waits import ChainWaits
+from protocols.reactions.reactions import Reactions
 from protocols.tasks.chain_messages import ChainStirred
 from protocols.tasks.engine import Engine
 from protocols.tasks.hooks import Check
 from protocols.tasks.messages import REST, PostAnnounced
 
 
-def attach_chains(engine: Engine) -> None:
+def attach_chains(engine: Engine, reactions: Reactions) -> None:
     """Let clients and workflows wait for chains, and have leaders report, cancel and erase them."""
     context, hooks = engine.context, engine.context.hooks
-    reactions, topics, deliveries = engine.reactions, engine.topics, engine.deliveries
+    topics, deliveries = engine.topics, engine.deliveries
 
     waits = ChainWaits(engine.clients, engine.open_steps)
     hooks.commands[AwaitChain] = waits.want

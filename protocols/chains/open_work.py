@@ -43,6 +43,7 @@ from mesh.definitions.limits import PERMITS_PREFIX
 from mesh.definitions.topic_format import BOARD_TOPIC
 from protocols.chains.messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending, FailedCall
 from protocols.machine import Now
+from protocols.reactions.reactions import Reactions
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.causes import chains_in
 from protocols.tasks.context import LeaderContext
@@ -50,7 +51,6 @@ from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.lingering import Lingering
-from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.rows.chain_rows import FAILURES, KEY, OPEN, STOPPING, TASK, source_of
 from protocols.tasks.rows.index import NUMBER_LENGTH
 from protocols.tasks.rows.partition import Partition

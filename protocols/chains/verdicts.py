@@ -27,9 +27,9 @@ from mesh.definitions.written_parts import joined_parts
 from protocols.board_vectors import joined
 from protocols.chains import messages as states
 from protocols.chains.messages import ChainLists, ChainPending, ChainReading, ChainView
+from protocols.reactions.reactions import AWAY_NS, LOST_NS
 from protocols.tasks.bounds import total
 from protocols.tasks.chain_messages import ChainFailure, WrittenParts
-from protocols.tasks.reactions.reactions import AWAY_NS, LOST_NS
 
 POSTING_MS = 60_000
 """A post whose entries have not been reported as written for this long was interrupted."""

@@ -4,9 +4,13 @@ The order is behaviour: at each of the engine's hooks, an earlier feature is cal
 one. Nothing is discovered, so a feature that is not listed here does not exist.
 """
 
+from typing import NamedTuple
+
 from protocols.chains import messages as chain_messages
 from protocols.chains.feature import attach_chains
 from protocols.queues.feature import attach_queues
+from protocols.reactions.feature import attach_reactions
+from protocols.reactions.known import KnownReactions
 from protocols.schedules.feature import attach_schedules
 from protocols.tasks import messages as task_messages
 from protocols.tasks.engine import Engine
@@ -18,9 +22,17 @@ COMMANDS = (chain_messages.AwaitChain,)
 """The commands that the features take from outside the core."""
 
 
-def attach_features(engine: Engine) -> None:
+class Features(NamedTuple):
+    """What a peer's services can ask the features directly, without a request to a leader."""
+
+    reactions: KnownReactions
+
+
+def attach_features(engine: Engine) -> Features:
     """Build all features for one peer, and attach them to its task engine."""
+    reactions = attach_reactions(engine)
     attach_tokens(engine)
     attach_queues(engine)
     attach_schedules(engine)
-    attach_chains(engine)
+    attach_chains(engine, reactions)
+    return Features(KnownReactions(engine.context.catalogue, reactions))

@@ -11,16 +11,18 @@ from protocols.identity import Keyring
 from protocols.tasks.actors.channels import Channels
 from protocols.tasks.context import ClientContext, LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
+from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.placement.work_announcements import Announcements
-from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.state.local_store import LocalStore
@@ -62,6 +64,8 @@ class Engine:
     local: LocalStore
     discarded: DiscardedRows
     channels: Channels
-    reactions: Reactions
     topics: LedTopics
     deliveries: Deliveries
+    versions: Versions
+    quoted: QuotedTasks
+    expiring: ExpiringValues

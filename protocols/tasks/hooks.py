@@ -10,12 +10,15 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
+from mesh.definitions.topic_format import TopicEvent
 from protocols.machine import Now
+from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
 from protocols.tasks.events import Settled
 from protocols.tasks.messages import MessageGiven
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.request_table import RequestTable
+from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import Task
 from protocols.wire import Message
@@ -32,6 +35,72 @@ class Check(NamedTuple):
 
     bound: str
     admits: Callable[[Task, Now], bool]
+
+
+class Observer(NamedTuple):
+    """Is told when a task has reached the gate or ended, or an attempt at it has ended.
+
+    Attributes:
+        bound: The field of `Bounds` that is set in the tasks to observe. Others pay for no call.
+        look: Compares the task with what is recorded. One call may stand for several changes, or
+            for none.
+    """
+
+    bound: str
+    look: Callable[[Task, Now], None]
+
+
+class DeliverySource(Protocol):
+    """Turns events into tasks, which are called deliveries. Derive from `lifecycle/feeder.py`.
+
+    Attributes:
+        due: When `follow` has work to do.
+    """
+
+    due: int
+
+    def follow(self, now: Now) -> None:
+        """Create the next deliveries."""
+
+    def hosts_changed(self, now: Now) -> None:
+        """Read again what hosted skills declare, and what is paused."""
+
+    def has_made(self, event: TopicEvent) -> bool:
+        """Return whether a delivery's event is one of this source's."""
+
+    def terms_of(self, task: Task, event: TopicEvent) -> ReactionTerms | SubscriptionTerms | None:
+        """Return the present declaration of what has created a delivery, if there is one."""
+
+    def data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
+        """Return all the inputs that are at hand, because a new version may take more of them."""
+
+    def misfit(self, event: TopicEvent, skill: str, known: KnownSkill, fault: str) -> str:
+        """Return why an event does not fit a skill, or "". `fault` is what the engine has found."""
+
+
+class EntryObserver(Protocol):
+    """Is told what the attempts for a blackboard entry have seen and written."""
+
+    def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
+        """Return the warning for a race that the caller has found among a run's puts of `key`.
+
+        There is none if the entry's value merges concurrent writes, or is too large to check.
+        """
+
+    def note_subtraction(self, task: Task, amount: int) -> None:
+        """Record how much a reaction's successful run has subtracted from its counter."""
+
+    def seen_before(self, task: Task) -> bytes:
+        """Return the blackboard writes that earlier runs for a reaction's entry have made.
+
+        They are given as a version vector, which covers earlier tasks and earlier attempts.
+        """
+
+    def note_seen(self, task: Task, seen: bytes) -> None:
+        """Store the blackboard version vector that a reaction's attempt had seen at its end."""
+
+    def note_writes(self, task: Task, writes: bytes) -> None:
+        """Record the blackboard writes of a running attempt, in case the attempt is lost."""
 
 
 class BuiltInSkill(Protocol):
@@ -66,6 +135,14 @@ class Hooks:
         """These run first at the gate, also for a task whose start time has not come."""
         self.checks: list[Check] = []
         """These run at the gate once a task's start time has come, before pauses and limits."""
+        self.slot_checks: list[Check] = []
+        """These run when a queued task is offered a slot. One that fails goes back to the gate."""
+        self.observers: list[Observer] = []
+        """These run before the checks, because ends decide whether waiting tasks can start."""
+        self.entry_observers: list[EntryObserver] = []
+        """These get what workers report about the blackboard."""
+        self.sources: list[DeliverySource] = []
+        """These create their tasks after the ends of others are known, and before the checks."""
         self.followed_ends: list[Callable[[Sequence[Settled], Now], None]] = []
         """Each gets the ends of the tasks, in any partition, that this leader follows."""
         self.skills: dict[str, BuiltInSkill] = {}

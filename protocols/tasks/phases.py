@@ -48,7 +48,6 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -56,7 +55,6 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import Task
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.worker import Worker
 from protocols.tasks.workflows.consequences import Consequences
@@ -82,8 +80,6 @@ class Phases:
     strays: StrayResults
     shared: SharedChildren
     consequences: Consequences
-    deliveries: Deliveries
-    reactions: Reactions
     gate: Gate
     gatekeeper: Gatekeeper
     settlements: UncommittedSettlements
@@ -223,10 +219,9 @@ class Phases:
             self.shared.finish_input(now)
         if any(self.consequences.work):
             self.consequences.follow(now)
-        if self.deliveries.due <= mono:
-            self.deliveries.follow(now)
-        if self.reactions.due <= mono:
-            self.reactions.follow(now)
+        for source in self.hooks.sources:
+            if source.due <= mono:
+                source.follow(now)
 
         # 3c. Admit the tasks that their limits and actors allow.
         if self.exclusion.admitted:
@@ -253,10 +248,9 @@ class Phases:
         while True:
             self.gatekeeper.follow(now)
             self.consequences.follow(now)
-            if self.deliveries.due <= now.monotonic_ns:
-                self.deliveries.follow(now)
-            if self.reactions.due <= now.monotonic_ns:
-                self.reactions.follow(now)
+            for source in self.hooks.sources:
+                if source.due <= now.monotonic_ns:
+                    source.follow(now)
             if not self.gate.touched:
                 break
         self.gatekeeper.finish_input(now)

@@ -26,10 +26,10 @@ from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
-from protocols.tasks.handlers.version_claims import VersionClaims
-from protocols.tasks.hooks import Hooks
+from protocols.tasks.hooks import Hooks, Observer
 from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
@@ -95,9 +95,6 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.placement.work_announcements import Announcements
-from protocols.tasks.reactions.joins import JoinRequests
-from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.reactions.requests import ReactionRequests
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
@@ -240,15 +237,14 @@ class TaskLeader:
         subtotals = Subtotals(context)
         self.registers = registers = Registers(leaders, rng, outbox)
         self.topics = LedTopics(context)
-        self.reactions = Reactions(
-            context, pools, gate, self.versions, self.attempts, self.submissions, outcomes,
-            self.quoted, board,
-        )  # fmt: skip
         self.retention = Retention(context, self.topics)
         self.deliveries = Deliveries(
             context, pools, gate, self.versions, self.attempts, self.submissions, self.topics,
-            self.reactions, self.retention,
+            self.retention,
         )  # fmt: skip
+        hooks.sources.append(self.deliveries)
+        hooks.observers.append(Observer("event", self.deliveries.look))
+        delivery_updates = DeliveryUpdates(context, self.versions, self.attempts)
         ledger = Ledger(context, gate, local)
         self.reports = SpendingReports(context, gate, ledger, expiring)
         self.budgets = Budgets(
@@ -260,11 +256,11 @@ class TaskLeader:
         self.gatekeeper = Gatekeeper(
             context, local, pools, gate, outcomes, registers, self.budgets, self._extras,
             self.settlements, subtotals, cache, self.versions, self.mailboxes,
-            self.actor_calls, self.deliveries, permits, self.kept_calls,
+            self.actor_calls, delivery_updates, permits, self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
-        self.run_requests = RunRequests(context, self.versions, open_steps, forks, self.deliveries)
+        self.run_requests = RunRequests(context, self.versions, open_steps, forks, delivery_updates)
         self.shared = SharedChildren(context, outcomes, self.stopping, watches)
         self.claims = KeyClaims(context, ids, self.shared, rng)
         self.admission = LocalAdmission(
@@ -307,8 +303,7 @@ class TaskLeader:
             gate,
         )  # fmt: skip
         priorities = Priorities(context, local, gate, self.versions)
-        feeders = (self.deliveries, self.reactions)
-        self.pause_replication = PauseReplication(context, gate, (self.versions, *feeders))
+        self.pause_replication = PauseReplication(context, gate, self.versions)
         self.lookup_handlers = LookupHandlers(
             context, self.actor_calls, self.loader, self.pager, self.queries,
             self.answers, self.run_requests, self.erasure, cancels, priorities,
@@ -325,16 +320,11 @@ class TaskLeader:
         self.pause_replication.add_requests(table)
         ActorAdministration(actor_expiry).add_requests(table)
         topic_requests.add_requests(table)
-        ReactionRequests(context, discarded, self.reactions).add_requests(table)
-        JoinRequests(context, self.reactions, outcomes).add_requests(table)
-        VersionClaims(expiring).add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
         # The upcalls: these parts call one that is built on top of them.
         partitions.load_family = self.loader.page_in
         self.attempts.actor_memory = turn_steps
-        self.attempts.entries = self.reactions.late_reads
-        gate.is_up_to_date = self.reactions.late_reads.is_up_to_date
         self.mailboxes.report_wait = self.actor_calls.report_wait
         self.actor_calls.budgets = self.quoted.budgets = self.budgets
         readoption.reopen_tab = self.budgets.reopen
@@ -352,7 +342,7 @@ class TaskLeader:
             open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
             local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
             self.indexer, discarded, expiring, self.mailboxes, actor_expiry, self.versions,
-            self.topics, self.deliveries, self.retention, self.reactions,
+            self.topics, self.deliveries, self.retention,
         )  # fmt: skip
         """The parts that are notified before those of the features, in this order."""
         self.last_parts: tuple[Part, ...] = (

@@ -8,12 +8,12 @@ to itself, as it would to any other peer. See docs/design/tasks.md.
 import random
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, ClassVar, get_args
+from typing import Any, ClassVar, Generic, TypeVar, get_args
 
 import msgspec
 
 from mesh.definitions.topic_format import BoardChange
-from protocols.board_view import BoardOpened, BoardView, KeysChanged, KeyVersion
+from protocols.board_view import BoardOpened, BoardView
 from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -73,7 +73,6 @@ from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
 from protocols.tasks.placement.agent_records import RecordView
 from protocols.tasks.placement.quote_failures import QuoteFailures
-from protocols.tasks.reactions.requests import LookAtEntry
 from protocols.tasks.records import HostedRecorded, LabelsRecorded, PausesRecorded, SpecRecorded
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
@@ -119,10 +118,17 @@ FOR_THE_WORKER = frozenset(
     )
 )
 """These occur for every task, step or stream part and change no task, so they skip the leader."""
+F = TypeVar("F")
+_OnCommand = Callable[["Tasks[Any]", Any, Now], None]
+_OnMessage = Callable[["Tasks[Any]", bytes, Any, Now], None]
 
 
-class Tasks:
-    """The state machine for all tasks that one peer leads, stores locally or runs."""
+class Tasks(Generic[F]):
+    """The state machine for all tasks that one peer leads, stores locally or runs.
+
+    Attributes:
+        features: What `attach_features` has returned. The peer's services ask it about features.
+    """
 
     def __init__(
         self,
@@ -133,7 +139,7 @@ class Tasks:
         compile_schema: Compile,
         trust: Trust,
         rows: RowsOf,
-        attach_features: Callable[[Engine], None],
+        attach_features: Callable[[Engine], F],
         version: ActiveVersion | None = None,
         standby_has: StandbyHas = lambda partition, keys: None,
         copy: BoardCopy | None = None,
@@ -212,10 +218,10 @@ class Tasks:
             submissions=leader.submissions, registers=leader.registers, clients=clients,
             board=board, attempts=leader.attempts, stopping=leader.stopping,
             open_steps=leader.open_steps, local=leader.local, discarded=leader.discarded,
-            channels=leader.channels, reactions=leader.reactions, topics=leader.topics,
-            deliveries=leader.deliveries,
+            channels=leader.channels, topics=leader.topics, deliveries=leader.deliveries,
+            versions=leader.versions, quoted=leader.quoted, expiring=leader.expiring,
         )  # fmt: skip
-        attach_features(engine)
+        self.features = attach_features(engine)
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.first_parts, *context.hooks.parts,
             *leader.last_parts, self._board_claims, self._step_client, self._cache, self._streams,
@@ -227,8 +233,7 @@ class Tasks:
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
-            consequences=leader.consequences, deliveries=leader.deliveries,
-            reactions=leader.reactions, reports=leader.reports, hooks=context.hooks,
+            consequences=leader.consequences, reports=leader.reports, hooks=context.hooks,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher, exclusion=leader.exclusion,
@@ -568,42 +573,6 @@ class Tasks:
         """The names of the reactions that hosted skills are known to declare."""
         return tuple(self._catalogue.reactions)
 
-    def known_joins(self) -> set[str]:
-        """Return the names of the known reactions that are joins."""
-        return {terms.name for terms in self.known_reactions() if terms.parts}
-
-    def known_reactions(self) -> list[ReactionTerms]:
-        """Return the terms of all known reactions, also those whose hosts are away.
-
-        A reaction may be listed more than once.
-        """
-        catalogue, stored = self._catalogue, self._leader.reactions.shares
-        known = [terms for _, terms in catalogue.reactions.values()]
-        known += [next(iter(each.values())).terms for each in stored.values() if each]
-        for skill in () if stored else catalogue.subscribers:  # It leads no partition.
-            if last := catalogue.remembered(skill, catalogue.last_version(skill) or ""):
-                known += last.reactions
-        return known
-
-    def has_several_reactions(self, key: str) -> bool:
-        """Return whether a blackboard key is under the prefixes of more than one reaction."""
-        return len({it.name for it in self.known_reactions() if key.startswith(it.prefix)}) > 1
-
-    def observers_of(self, request: LookAtEntry, version: KeyVersion) -> tuple[int, ...] | None:
-        """Return the partitions whose reactions must see an entry's version before a write-back.
-
-        Return None if only a leader can tell.
-        """
-        reactions = self._leader.reactions
-        if not reactions.shares or reactions.is_declaring:
-            return None
-        found = reactions.observers(request.key, version, request.writer, request.is_delete)
-        return tuple(sorted(set(found.values())))
-
-    def excess_of_reactions(self, command: commands.HostSkills) -> str:
-        """Return why the mesh has no room for the reactions of some skills, or ""."""
-        return self._leader.reactions.excess_with(command)
-
     def reaction_terms(self, *, is_own: bool) -> list[ReactionTerms]:
         """Return the reactions that this peer's skills declare, or those of all known hosts."""
         catalogue = self._catalogue
@@ -892,7 +861,7 @@ class Tasks:
     # The dispatch tables belong to the class, so that an instance holds only state, and the whole
     # memory of a core can be serialised (`mesh/core/image.py`).
 
-    _COMMANDS: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", Any, Now], None]]] = {
+    _COMMANDS: ClassVar[dict[type[msgspec.Struct], _OnCommand]] = {
         commands.SubmitTasks: _on_submit,
         commands.KeepStep: _on_keep,
         commands.RecallSteps: _on_recall,
@@ -916,7 +885,6 @@ class Tasks:
         commands.OfferSeen: lambda self, command, now: self._board_claims.offered(command, now),
         commands.OfferGone: lambda self, command, now: self._board_claims.gone(command),
         commands.ClaimSeen: _on_claim_seen,
-        KeysChanged: lambda self, command, now: self._leader.reactions.keys_changed(command.keys),
         BoardOpened: lambda self, command, now: self._worker.board_opened(),
         VectorAwaited: lambda self, command, now: self._worker.caught_up(command, now),
         commands.AwaitWrites: lambda self, command, now: self._worker.await_writes(command, now),
@@ -1043,7 +1011,7 @@ class Tasks:
         ),
     }
     """The handlers of messages for the leader."""
-    _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
+    _MESSAGES: ClassVar[dict[type[msgspec.Struct], _OnMessage]] = {
         messages.Assign: _on_assign,
         messages.JobMoved: _on_moved,
         messages.SpentLateAck: _on_late_costs_ack,

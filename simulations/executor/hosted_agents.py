@@ -25,8 +25,8 @@ from mesh.runtime.workers.hosted_skills import (
     with_agents,
 )
 from protocols.quotes import own_group
+from protocols.reactions.reactions import excess_of_reactions
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.reactions.reactions import excess_of_reactions
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup, as_advertised
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.probes import Probe

@@ -21,11 +21,11 @@ from mesh.runtime.local_server.connection import InsideLink
 from protocols.chains import verdicts
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.reactions import reactions, share
 from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuote, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
-from protocols.tasks.reactions import reactions, share
 from protocols.tasks.state.failures import is_providers_fault
 from simulations.clients.tenants import TenantLoad
 from simulations.executor.coroutines import DrivenCoroutine

@@ -7,14 +7,15 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from mesh.definitions import selection
+from protocols import board_view
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.values import turns
 from protocols.board_view import Extent, KeyVersion
-from protocols.tasks.reactions import key_state
-from protocols.tasks.reactions.key_state import KeyState, Need, Run
-from protocols.tasks.reactions.late_reads import LateReads
-from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.reactions.share import Share
+from protocols.reactions import key_state
+from protocols.reactions.key_state import KeyState, Need, Run
+from protocols.reactions.late_reads import LateReads
+from protocols.reactions.reactions import Reactions
+from protocols.reactions.share import Share
 from protocols.tasks.worker import worker
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing
 
@@ -122,7 +123,7 @@ REACTION_MUTANTS = (
     Mutant(
         "a reaction ignores its filter",
         lambda: Patches(
-            patch.object(key_state, "matches", lambda *_: True),
+            patch.object(board_view, "matches", lambda *_: True),
             patch.object(selection, "matches", lambda *_: True),
         ),
         _ANY,

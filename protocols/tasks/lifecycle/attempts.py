@@ -155,41 +155,11 @@ class ActorMemory(Protocol):
         """Store a turn's partial answer, which is added to the memory if the turn is cancelled."""
 
 
-class Entries(Protocol):
-    """The interface through which reactions' attempts record what they saw and wrote for a key.
-
-    `reactions/late_reads.py` implements it.
-    """
-
-    def warn_of_race(self, key: str, now: Now) -> tuple[str, ...]:
-        """Return the warning for a race that the caller has found among a run's puts of `key`.
-
-        There is none if the entry's value merges concurrent writes, or is too large to check.
-        """
-
-    def note_subtraction(self, task: Task, amount: int) -> None:
-        """Record how much a reaction's successful run has subtracted from its counter."""
-
-    def seen_before(self, task: Task) -> bytes:
-        """Return the blackboard writes that earlier runs for a reaction's entry have made.
-
-        They are given as a version vector, which covers earlier tasks and earlier attempts.
-        """
-
-    def note_seen(self, task: Task, seen: bytes) -> None:
-        """Store the blackboard version vector that a reaction's attempt had seen at its end."""
-
-    def note_writes(self, task: Task, writes: bytes) -> None:
-        """Record the blackboard writes of a running attempt, in case the attempt is lost."""
-
-
 class Attempts:
     """Sends a leader's attempts to workers, and handles their results, heartbeats and loss."""
 
     actor_memory: ActorMemory
     """An upcall: actors in turn stop attempts."""
-    entries: Entries
-    """An upcall too."""
     allowance: Callable[[Task], Amounts | None]
     """An upcall to the budgets: how much a task's current attempt may spend."""
     charge_late: Callable[[Task, Attempt, Amounts, Amounts, bool], None]
@@ -217,6 +187,7 @@ class Attempts:
     ) -> None:
         self._may_submit = may_submit
         """Says whether this peer takes a task of some parent. A draining one takes no new run."""
+        self._hooks = context.hooks
         self._records = records
         self.readoption = readoption
         self._parameters = context.parameters
@@ -336,8 +307,10 @@ class Attempts:
         job = job_of(task, attempt, wall, self._term_of(task), memory)
         if job.budget is not None and (left := self.allowance(task)):
             job = msgspec.structs.replace(job, left=left)
-        if job.event is not None and not job.inherits and (seen := self.entries.seen_before(task)):
-            return msgspec.structs.replace(job, inherits=seen)
+        if job.event is not None and not job.inherits:
+            for observer in self._hooks.entry_observers:
+                if seen := observer.seen_before(task):
+                    return msgspec.structs.replace(job, inherits=seen)
         return job
 
     def _term_of(self, task: Task) -> int:
@@ -563,9 +536,11 @@ class Attempts:
                 self._note_written(task, outcome.written)
             if attempt is task.current:
                 if outcome.seen:
-                    self.entries.note_seen(task, outcome.seen)
+                    for observer in self._hooks.entry_observers:
+                        observer.note_seen(task, outcome.seen)
                 if outcome.subtracted and outcome.status == OK:
-                    self.entries.note_subtraction(task, outcome.subtracted)
+                    for observer in self._hooks.entry_observers:
+                        observer.note_subtraction(task, outcome.subtracted)
                 # A cancel may have interrupted a request, so its whole reservation is charged.
                 if outcome.spent is not None and outcome.status != "cancelled":
                     attempt.spent, attempt.unbilled = outcome.spent, outcome.unbilled or NOTHING
@@ -604,7 +579,8 @@ class Attempts:
             if event and (own := tuple(each for each in outcome.written if each[1] == event.key)):
                 self._note_written(above, own)
                 if self._has_racing_sibling(child, event.key) and above.state not in FINISHED:
-                    self._outcomes.warn(above, self.entries.warn_of_race(event.key, now), now)
+                    for observer in self._hooks.entry_observers:
+                        self._outcomes.warn(above, observer.warn_of_race(event.key, now), now)
 
     def _has_racing_sibling(self, child: Task, key: str) -> bool:
         """Return whether a child has written an entry, and so has one that ran beside it."""

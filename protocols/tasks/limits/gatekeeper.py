@@ -24,6 +24,7 @@ from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.causes import TOO_MANY_HOPS, owner_in
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
@@ -49,7 +50,6 @@ from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.task import ACCEPTED, DEAD, FAILED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
-from protocols.tasks.topics.deliveries import Deliveries
 
 SET_BACK_NS = 60 * SECOND_NS
 """If the clock goes back by more, the tasks of built-in skills work out their times again."""
@@ -81,7 +81,7 @@ class Gatekeeper(TimedPart):
         versions: Versions,
         mailboxes: Mailboxes,
         actor_calls: ActorCalls,
-        deliveries: Deliveries,
+        deliveries: DeliveryUpdates,
         permits: Permits,
         kept_calls: KeptCalls,
     ) -> None:
@@ -246,8 +246,9 @@ class Gatekeeper(TimedPart):
             self._actor_calls.look(task, now)
             if not task.envelope.stands_for:
                 self._mailboxes.look(task, now)
-        if bounds.event is not None:
-            self._deliveries.look(task, bounds.event, now)
+        for bound, look in self._hooks.observers:
+            if getattr(bounds, bound):
+                look(task, now)
         if task.account.nth:
             self._count(task, task.account.nth)
         if bounds.skill.cache_ms and task.account.digest:

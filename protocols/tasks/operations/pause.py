@@ -41,7 +41,7 @@ from protocols.signals import MemberDown, MemberUp, NeighboursChanged
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import ANY_PARTITION, PausesStored, PausesTold
 from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER
-from protocols.tasks.parts import Part, TimedPart, WorkLists
+from protocols.tasks.parts import TimedPart, WorkLists
 from protocols.tasks.pause_table import (
     PAUSES_LIMIT,
     CurrentVersion,
@@ -50,6 +50,7 @@ from protocols.tasks.pause_table import (
 )
 from protocols.tasks.placement.backlog import Overflow
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import PausesRecorded
 from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.routing.registers import decoded
@@ -132,7 +133,7 @@ class PauseReplication(TimedPart):
         due: When to consider going on without the latest table.
     """
 
-    def __init__(self, context: LeaderContext, gate: Gate, followers: tuple[Part, ...]) -> None:
+    def __init__(self, context: LeaderContext, gate: Gate, versions: Versions) -> None:
         self._me = context.me
         self._version = context.version
         self._portion = context.parameters.portion_tasks
@@ -141,7 +142,8 @@ class PauseReplication(TimedPart):
         self._partitions = context.partitions
         self._gate = gate
         self._pauses = gate.pauses
-        self._followers = followers
+        self._versions = versions
+        self._sources = context.hooks.sources
         self._outbox = context.outbox
         self._members: dict[bytes, _Member] = {}
         self._resender: Resender[_Member] = Resender(context.leaders, context.outbox)
@@ -308,8 +310,9 @@ class PauseReplication(TimedPart):
             self.apply(table, now.wall_ns)
             self._outbox.persist(PausesRecorded(table), sync=True)
             self._gate.recheck_all()
-            for follower in self._followers:
-                follower.hosts_changed(now)
+            self._versions.hosts_changed(now)
+            for source in self._sources:
+                source.hosts_changed(now)
             self._spread()
 
     def _spread(self) -> None:

@@ -19,6 +19,7 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.messages import (
     PENDING,
     DetailsWanted,
@@ -36,7 +37,6 @@ from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNFINISHED, WAITING, Task, steps_of
 from protocols.tasks.stored.reading import peek
-from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.workflows.open_steps import OpenSteps
 
 MESSAGE_LIMIT = 4096
@@ -51,7 +51,7 @@ class RunRequests:
         versions: Versions,
         open_steps: OpenSteps,
         forks: Forks,
-        deliveries: Deliveries,
+        deliveries: DeliveryUpdates,
     ) -> None:
         self._store = context.store
         self._partitions = context.partitions

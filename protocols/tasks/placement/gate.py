@@ -9,7 +9,7 @@ Invariants:
 """
 
 from bisect import insort
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import Any
 
@@ -63,9 +63,6 @@ class Gate:
         doomed: The tasks that wait here meanwhile, because they may be among those.
     """
 
-    is_up_to_date: Callable[[Task, Now], bool]
-    """An upcall: gives a reaction's task the present state of its entry, if it can take that."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -75,6 +72,7 @@ class Gate:
         local: LocalStore,
     ) -> None:
         self.backlog = backlog
+        self._slot_checks = context.hooks.slot_checks
         self._local = local
         self._catalogue = context.catalogue
         self.paused: set[int] = set()
@@ -231,8 +229,8 @@ class Gate:
     def may_run(self, task: Task, now: Now) -> bool:
         """Return whether a dequeued task may take a slot now. If not, make it wait again.
 
-        It may not if it is paused, may be about to be cancelled or expire, or has an outdated
-        entry, or if it lacks a permit, disk space, a turn under its rate limit or its lease.
+        It may not if it is paused, may be about to be cancelled or expire, or fails a feature's
+        check, or if it lacks a permit, disk space, a turn under its rate limit or its lease.
         """
         if self.is_stopping and self._may_be_doomed(task, now):
             self._exclusion.leave(task)
@@ -248,10 +246,11 @@ class Gate:
             self._dirty[pool_of(task)] = None
             return False
         bounds = task.envelope.bounds
-        if bounds is not None and bounds.event is not None and not self.is_up_to_date(task, now):
-            self.take_back(task)
-            self._dirty[pool_of(task)] = None
-            return False
+        for bound, admits in () if bounds is None else self._slot_checks:
+            if getattr(bounds, bound) and not admits(task, now):
+                self.take_back(task)
+                self._dirty[pool_of(task)] = None
+                return False
         if (bounds is not None and bounds.skill.concurrency and task.account.permit is None) or (
             self._catalogue.limited and self.added_limits(task)
         ):

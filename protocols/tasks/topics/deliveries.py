@@ -2,7 +2,7 @@
 
 A delivery lives in its topic's partition. It is created in the commit that marks its event as
 started, and its end is committed together with the release of its key. A delivery to an actor is a
-stand-in without a parent (`actors/calls.py`). The tasks of reactions pass the same gate.
+stand-in without a parent (`actors/calls.py`).
 
 Held events are a linked list of small rows for each key. They are not tasks, so they cost no
 memory, are bounded by the retention, and take the version that is deployed when their turn comes.
@@ -10,10 +10,6 @@ memory, are bounded by the retention, and take the version that is deployed when
 A subscription starts up to 256 deliveries at once. If they are all still unfinished after a second,
 it starts more, because those deliveries may be waiting for people or for retries. That stops at
 10,000 unfinished deliveries, and while a replica is short of disk space.
-
-At the gate, a delivery without recorded steps moves to the newest version, or to the skill that
-declares its subscription now if nobody hosts its own. Its input is reduced to the fields that this
-version takes, and that input is checked. If it does not fit, the task is dead without an attempt.
 
 For a delivery to an actor, the turn is the task that is listed and redriven.
 
@@ -23,21 +19,16 @@ Invariants:
 """
 
 from contextlib import suppress
-from itertools import repeat
 
 import msgspec
 from msgspec.structs import replace
 
-from mesh.definitions.limits import AMOUNT_LIMIT
-from mesh.definitions.quantities import size_text
 from mesh.definitions.topic_format import PAUSED, TopicEvent
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.bounds import (
-    NO_TERMS,
     UNBOUND,
     ChainTerms,
-    ReactionTerms,
     SubscriptionTerms,
     Turn,
 )
@@ -46,22 +37,20 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.addressing import address_of, hint_of
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.delivery_updates import inputs_in
 from protocols.tasks.lifecycle.feeder import Feeder
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import TaskSpec
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.versions import Versions, follows_deployments
-from protocols.tasks.reactions.reactions import VALUE_BYTES, Reactions
-from protocols.tasks.skill_specs import KnownSkill, fault_of
-from protocols.tasks.state.task import DEAD, DONE, FINISHED, Task
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.skill_specs import KnownSkill
+from protocols.tasks.state.task import DONE, FINISHED, Task
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.retention import Retention
 from protocols.tasks.topics.subscription import Subscription, joined
 from protocols.wire import encode
-
-fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
 
 class Deliveries(Feeder[Subscription]):
@@ -76,12 +65,10 @@ class Deliveries(Feeder[Subscription]):
         attempts: Attempts,
         submissions: Submissions,
         topics: LedTopics,
-        reactions: Reactions,
         retention: Retention,
     ) -> None:
         super().__init__(context, pools, gate, versions, attempts, submissions)
         self._topics = topics
-        self._reactions = reactions
         self._retention = retention
 
     def why_stalled(self, subscription: Subscription) -> str:
@@ -165,7 +152,7 @@ class Deliveries(Feeder[Subscription]):
         task, spec = ids.next(hint_for(subscription.partition)), TaskSpec("", event.data.copy())
         turn, stands_for = None, ""
         if template.known is not None and (actor := template.known.actor) is not None:
-            spec = TaskSpec("", _inputs_in(spec.input, template.known))
+            spec = TaskSpec("", inputs_in(spec.input, template.known))
             with suppress(Refused):  # Without a turn it becomes a dead letter at the gate.
                 address = address_of(spec, actor)
                 if event.actors is None or address.is_among(event.actors):
@@ -183,100 +170,36 @@ class Deliveries(Feeder[Subscription]):
 
     # At the gate.
 
-    def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
-        """Return whether a delivery or a reaction's task may pass the gate.
+    def has_made(self, event: TopicEvent) -> bool:
+        """Return whether an event is a topic's."""
+        return event.change is None
 
-        A reaction's task first has to pass `Reactions.admits`. A task that is not tied to a version
-        yet moves to its skill's newest one, and becomes a dead letter if its input does not fit.
-        """
-        if event.change is not None and not self._reactions.admits(task, event, event.change, now):
-            return False
-        if not follows_deployments(task):
-            return True
-        event = task.bounds.event or event  # A reaction's task may have taken a newer state.
-        self._versions.follow_deployment(task, now)
-        known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
-        if known is None:
-            return True  # Its worker checks the input.
-        data = task.input if task.accepted_wall == now.wall_ns else self._data_of(task, event)
-        inputs = _inputs_in(data, known)
-        self.set_input(task, inputs)
-        fault = _fault_of_size(event, known) or fault_of(known.check_input, inputs)
-        if fault := fault or _fault_of_key(task, known):
-            text = _misfit(event, task.envelope.skill, fault)
-            self._attempts.stop(task, DEAD, "InvalidInput", text, now)
-            return False
-        return True
-
-    def follow_budget(self, task: Task, now: Now) -> None:
-        """Raise the budget of a redriven delivery, or of a task below it, to the declared one."""
-        top = next((each for each in self._store.lineage(task) if each.bounds.event), None)
-        if top is None or (terms := self._terms_of(top)) is None:
-            return
-        declared, budgets = (terms.terms or NO_TERMS).budget, list(task.bounds.budgets)
-        for index, budget in enumerate(budgets):
-            is_declared = (budget.payer or task.id, budget.principal) == (top.id, terms.principal)
-            if is_declared and not budget.is_callers:
-                limits = map(max, budget.limits, declared or repeat(AMOUNT_LIMIT))
-                budgets[index] = replace(budget, limits=tuple(limits))
-        bounds = replace(task.bounds, budgets=tuple(budgets))
-        self._versions.move(task, replace(task.envelope, bounds=bounds), now)
-
-    def _terms_of(self, task: Task) -> ReactionTerms | SubscriptionTerms | None:
-        """Return the present declaration of what has created a task, unless a token pays for it."""
-        if (event := task.bounds.event) is None or task.envelope.submitted_by:
-            return None
-        if event.change is not None:
-            share = self._reactions.share_of(task, event)
-            return None if share is None else share.terms
+    def terms_of(self, task: Task, event: TopicEvent) -> SubscriptionTerms | None:
+        """Return the present declaration of a delivery's subscription, if there is one."""
         declared = self._topics.declared.get((event.topic, event.subscription))
         return None if declared is None else declared[1]
 
-    def input_for(self, task: Task, version: str) -> msgspec.Raw:
-        """Return the input that a run has after a move to a version. Only a delivery's changes.
-
-        Raises:
-            Refused: What is left of the event does not fit that version.
-        """
-        skill, event = task.envelope.skill, task.bounds.event
-        if event is None or task.state in FINISHED or version == task.envelope.version:
-            return task.input
-        if (known := self._catalogue.hosted_or_remembered(skill, version)) is None:
-            raise Refused("Busy", f"its leader does not know {skill}@{version} yet; try again")
-        inputs = _inputs_in(self._data_of(task, event), known)
-        if fault := fault_of(known.check_input, inputs):
-            raise Refused(
-                "InvalidInput",
-                f"its event {event.id!r} does not fit {skill}@{version}: {fault}. An event that "
-                "was deleted or sent to an actor keeps only the fields that were taken, so give "
-                f"new inputs a default, or deploy version {task.envelope.version} again",
-            )
-        return inputs
-
-    def set_input(self, task: Task, inputs: msgspec.Raw) -> None:
-        """Replace and store a delivery's input, if `inputs` differs from it."""
-        if inputs != task.input:
-            task.input = inputs
-            self._partitions.change(task.partition).rewrite_input(task.id)
-            self._outbox.touch(task)
-
-    def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
+    def data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
         """Return the whole event if it is at hand, because a new version may take more fields."""
-        if event.change is not None:
-            return self._reactions.data_of(task, event.change)
         log = self._topics.get(task.partition, event.topic).log
         found = log.read(event.offset) if log.head.first <= event.offset < log.head.end else None
         is_same = found is not None and (found.id, found.time_ms) == (event.id, event.time_ms)
         return found.data.copy() if found is not None and is_same else task.input
 
+    def misfit(self, event: TopicEvent, skill: str, known: KnownSkill, fault: str) -> str:
+        """Return the error of a delivery whose input has a fault, or "" if it has none."""
+        return fault and (
+            f"the event {event.id!r} of the topic {event.topic!r} does not fit {skill}: {fault}; "
+            "publish a corrected event, or change the subscriber and redrive this task"
+        )
+
     # Ending.
 
-    def look(self, task: Task, event: TopicEvent, now: Now) -> None:
+    def look(self, task: Task, now: Now) -> None:
         """If a delivery has ended, count its outcome and let the next event with its key start."""
-        if event.change is not None:
-            self._reactions.look(task, event, now)
-            return
         if task.state not in FINISHED or not (number := task.account.subscription):
+            return
+        if (event := task.bounds.event) is None or event.change is not None:
             return
         self._gate.note(task, subscription=0)
         subscription = self._find(task.partition, event.topic, event.subscription)
@@ -300,42 +223,3 @@ class Deliveries(Feeder[Subscription]):
             if task.account.subscription and (event := task.bounds.event) is not None and event.key
         ]
         assert len(keys) == len(set(keys)), "one-delivery-a-key: a key has two"
-
-
-def _inputs_in(data: msgspec.Raw, known: KnownSkill) -> msgspec.Raw:
-    """Return the fields of an event that a skill takes. It could not mask any others."""
-    if (names := known.input_names) is None:
-        return data
-    fields = fields_decoder.decode(data)
-    taken = {name: value for name, value in fields.items() if name in names}
-    return data if len(taken) == len(fields) else msgspec.Raw(encode(taken))
-
-
-def _misfit(event: TopicEvent, skill: str, fault: str) -> str:
-    if event.change is not None:
-        return (
-            f"the entry {event.key!r} does not fit {skill}: {fault}; correct the entry, or change "
-            "the reaction and redrive this task"
-        )
-    return (
-        f"the event {event.id!r} of the topic {event.topic!r} does not fit {skill}: {fault}; "
-        "publish a corrected event, or change the subscriber and redrive this task"
-    )
-
-
-def _fault_of_size(event: TopicEvent, known: KnownSkill) -> str:
-    if event.change is None or event.change.size <= VALUE_BYTES:
-        return ""
-    takes_value = known.input_names is None or "value" in known.input_names
-    return (
-        takes_value * f"its value is over {size_text(VALUE_BYTES)}, so take only `key` and read it"
-    )
-
-
-def _fault_of_key(task: Task, known: KnownSkill) -> str:
-    if known.actor is None or task.bounds.turn is not None:
-        return ""
-    return (
-        f"its field {known.actor.key!r} was not a valid key of the actor {known.actor.type!r}, or "
-        "not one that its publisher's token names"
-    )

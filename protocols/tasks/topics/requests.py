@@ -23,6 +23,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues, hash_of
 from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.lifecycle.delivery_updates import fields_decoder
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.chain_rows import EVENT
@@ -31,7 +32,7 @@ from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
-from protocols.tasks.topics.deliveries import Deliveries, fields_decoder
+from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.erasure import EraseEvents, EventsErased, erase_events
 from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import (

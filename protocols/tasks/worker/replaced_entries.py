@@ -5,9 +5,8 @@ This is the worker's half of `reactions/late_reads.py`.
 
 from mesh.definitions.topic_format import BoardChange
 from mesh.definitions.where import parse, with_decimals
-from protocols.board_view import BoardView, Extent, SeenVersion
+from protocols.board_view import BoardView, Extent, SeenVersion, passes
 from protocols.tasks.messages import AWAY, Job, Outcome
-from protocols.tasks.reactions.key_state import passes
 
 
 def change_to_check(job: Job | None) -> BoardChange | None:

@@ -146,6 +146,7 @@ class StepRequests(Part):
         attempts: Attempts,
     ) -> None:
         self._attempts = attempts
+        self._hooks = context.hooks
         self._readoption = readoption
         self._parameters = context.parameters
         self._store = context.store
@@ -186,7 +187,8 @@ class StepRequests(Part):
             self._outcomes.depend(task, message.vector, now, message.lapse)
         if message.writes:
             self._submissions.partitions.note_writes(task, message.writes)
-            self._attempts.entries.note_writes(task, message.writes)
+            for observer in self._hooks.entry_observers:
+                observer.note_writes(task, message.writes)
         places: list[str] | None
         try:
             if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):

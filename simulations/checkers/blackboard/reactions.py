@@ -13,10 +13,10 @@ from functools import partial
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.reactions.reactions import LOST_NS
 from protocols.scores import MILLION
 from protocols.tasks.bounds import UNBOUND
 from protocols.tasks.events import TasksSettled
-from protocols.tasks.reactions.reactions import LOST_NS
 from protocols.tasks.state import missing_writes
 from protocols.tasks.state.task import DEAD, SUPERSEDED
 from simulations.checkers.blackboard.board import lasting, latest_ms, readings

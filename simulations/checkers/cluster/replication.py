@@ -15,6 +15,7 @@ from itertools import islice
 
 import msgspec
 
+from protocols.features import Features
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenAccepted, TasksAccepted
 from protocols.tasks.ids import LOCAL
@@ -101,7 +102,7 @@ class PartitionsServeTasks:
             raise Violation("partitions-are-led: a partition has no leader, or two")
 
 
-def _movable(world: World, tasks: Tasks) -> int:
+def _movable(world: World, tasks: Tasks[Features]) -> int:
     """Return how many open tasks of a peer's local store belong in their partitions."""
     views = filter(None, map(tasks.view, world.promises.may_stay_local(world)))
     return tasks.undecided - sum(v.partition == LOCAL and v.state in UNFINISHED for v in views)

@@ -14,6 +14,7 @@ from mesh.core.settings import CoreSettings
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.messages import Delta, Push
+from protocols.board_view import KeysChanged
 from protocols.chains import answers, cancels, expiry, verdicts
 from protocols.chains.messages import (
     AwaitChain,
@@ -26,10 +27,10 @@ from protocols.chains.messages import (
 )
 from protocols.errors import Refused as RefusedRequest
 from protocols.machine import SECOND_NS
+from protocols.reactions import reactions, share
+from protocols.reactions.reactions import Reactions
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.reactions import reactions, share
-from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.rows import chain_rows as rows
 from simulations.executor import executor
 from tests.behaviour.chains.swarm import agent, began, chain_rows, pending
@@ -219,7 +220,8 @@ def test_a_chain_comes_to_rest_while_other_reactions_never_do(monkeypatch):
         def after_more_changes(self):
             """Each wave meets unread changes. Those of the second reaction begin later."""
             number = next(numbers)
-            self.keys_changed((f"add/{number}", f"log/{number}")[: 1 + (number > 0)])
+            keys = (f"add/{number}", f"log/{number}")[: 1 + (number > 0)]
+            self.keys_changed(KeysChanged(keys), now=None)
             found = still_looking(self)
             assert found
             return found

@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, Context, NoRetry, TaskFailed
 from mesh.testing import LocalMesh
-from protocols.tasks.reactions import overflow, share
+from protocols.reactions import overflow, share
 from tests.support.local_mesh.watchers import settled, watching
 
 COLLECTED_S = 120

@@ -6,9 +6,9 @@ from collections import Counter
 import pytest
 
 from mesh import Agent, Context, NoRetry
+from protocols.reactions import names
+from protocols.reactions.share import Share
 from protocols.tasks.lifecycle import feeder
-from protocols.tasks.reactions import names
-from protocols.tasks.reactions.share import Share
 from protocols.tasks.skills.catalogue import Catalogue
 from simulations.executor.hosted_agents import HandlerSkill
 from tests.support.local_mesh.token_mesh import TokenMesh

@@ -6,8 +6,8 @@ import pytest
 
 from mesh import Agent, Context, NoRetry, Refused
 from protocols.blackboard.key_versions import KeyVersions
-from protocols.tasks.reactions import requests
-from protocols.tasks.reactions.share import Share
+from protocols.reactions import requests
+from protocols.reactions.share import Share
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import restart_all, settled
 

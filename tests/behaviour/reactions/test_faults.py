@@ -12,9 +12,9 @@ from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.messages import Delta, Push
 from protocols.machine import SECOND_NS
+from protocols.reactions import reactions, share
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.lifecycle import feeder
-from protocols.tasks.reactions import reactions, share
 from protocols.tasks.routing.leaders import Leaders
 from simulations.world.replica_disks import image_of, replicas_in
 from simulations.world.world import World
@@ -360,7 +360,7 @@ def test_a_full_mesh_has_room_only_for_the_reactions_that_it_knows(monkeypatch):
     def excess(peer, name, **options):
         agent = watching(name, **options)[0]
         offers = [(name, [skill.declaration() for skill in agent.skills.values()])]
-        return peer.core.tasks.excess_of_reactions(with_agents(HostSkills(()), offers))
+        return peer.core.tasks.features.reactions.excess_with(with_agents(HostSkills(()), offers))
 
     monkeypatch.setattr(reactions, "REACTIONS_LIMIT", 1)
     with TokenMesh(peers=2, agents={"peer-1": watching("a")[0]}) as mesh:

@@ -8,8 +8,8 @@ from mesh import Agent, Context, NoRetry, Parts, Refused
 from mesh.definitions.topic_format import PARTS_BYTES
 from mesh.telemetry.swarm_reader import read_once
 from mesh.testing import LocalMesh
-from protocols.tasks.reactions.key_state import Part, Wait
-from protocols.tasks.reactions.waits import WaitRows
+from protocols.reactions.key_state import Part, Wait
+from protocols.reactions.waits import WaitRows
 
 
 def desk(parts=("damage", "risk"), within=60, **options):

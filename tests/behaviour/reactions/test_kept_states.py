@@ -6,9 +6,9 @@ import pytest
 
 from mesh import Agent, Context, NoRetry
 from mesh.testing import LocalMesh
-from protocols.tasks.reactions import kept_states
-from protocols.tasks.reactions.share import Share
-from protocols.tasks.tasks import Tasks
+from protocols.reactions import kept_states
+from protocols.reactions.known import KnownReactions
+from protocols.reactions.share import Share
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, settled, watching
 
@@ -142,7 +142,7 @@ def test_a_leader_that_is_too_busy_to_look_overlooks_no_state(monkeypatch, keeps
         with monkeypatch.context() as patch:
             patch.setattr(Share, "next_key", unless_mail)
             if not leads:
-                patch.setattr(Tasks, "observers_of", lambda *_: None)
+                patch.setattr(KnownReactions, "observers_of", lambda *_: None)
             mesh.client.board.put_many({f"jobs/{number}": NEW for number in range(6)})
             mesh.run(3)
         mesh.client.resume(reaction="mail")

@@ -11,8 +11,8 @@ from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.version_vectors import encode_vector
 from protocols.blackboard.messages import Delta, Push
 from protocols.blackboard.sync.catch_up import CatchUp
+from protocols.reactions.late_reads import LateReads
 from protocols.tasks.causes import Cause, Link
-from protocols.tasks.reactions.late_reads import LateReads
 from protocols.tasks.state import missing_writes
 from protocols.wire import encode
 from tests.support.local_mesh.token_mesh import TokenMesh

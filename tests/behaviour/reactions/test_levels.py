@@ -7,7 +7,7 @@ from mesh import Agent, Context, Edits
 from mesh.local.requests.board_requests import _edit
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.values.key_state import KeyState
-from protocols.tasks.reactions.share import Share
+from protocols.reactions.share import Share
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import settled, watching
 

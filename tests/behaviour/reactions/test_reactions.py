@@ -178,8 +178,7 @@ def test_a_paused_reaction_merges_changes_until_it_is_resumed():
 
 
 def test_a_very_large_value_reaches_only_handlers_that_read_it_themselves(monkeypatch):
-    for module in ("reactions.reactions", "topics.deliveries"):
-        monkeypatch.setattr(f"protocols.tasks.{module}.VALUE_BYTES", 10)
+    monkeypatch.setattr("protocols.reactions.reactions.VALUE_BYTES", 10)
     agent, seen = watching()
 
     @agent.on("jobs/")

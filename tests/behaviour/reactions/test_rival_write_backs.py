@@ -9,7 +9,7 @@ from mesh.runtime.local_server.data.claims import Claims
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.messages import Delta, Push
 from protocols.errors import Refused
-from protocols.tasks.handlers import version_claims
+from protocols.reactions import version_claims
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import settled
 from tests.support.tasks.earlier_runs import runs_begin_in

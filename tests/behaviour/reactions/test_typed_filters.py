@@ -12,7 +12,7 @@ from mesh import Agent, Context
 from mesh.definitions.selection import selection_in
 from mesh.definitions.topic_format import BOARD_TOPIC, Basis, BoardChange, TopicEvent
 from mesh.testing import LocalMesh
-from protocols.tasks.reactions.share import Share
+from protocols.reactions.share import Share
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, restart_all, settled, watching
 

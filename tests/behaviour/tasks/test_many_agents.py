@@ -10,11 +10,11 @@ from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.auction.messages import BIDDERS_PER_LOT_LIMIT
 from protocols.gossip.messages import RECORD_SKILLS_LIMIT
+from protocols.reactions import reactions
 from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
 from protocols.tasks.lifecycle import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement import invitees, quote_ranking
-from protocols.tasks.reactions import reactions
 from protocols.tasks.skills import catalogue
 
 

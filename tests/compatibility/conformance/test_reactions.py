@@ -4,10 +4,10 @@ from protocols.blackboard.key_versions import _digest_of
 from protocols.blackboard.log.ops import Op
 from protocols.blackboard.values.crdts import Entry
 from protocols.board_view import Extent
+from protocols.reactions.key_state import KeyState, Need, Part, Wait
+from protocols.reactions.share import ReactionProgress, Share, partition_of_key
+from protocols.reactions.start import Start
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.key_state import KeyState, Need, Part, Wait
-from protocols.tasks.reactions.share import ReactionProgress, Share, partition_of_key
-from protocols.tasks.reactions.start import Start
 from protocols.tasks.rows.rows import PartitionRows
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from protocols.blackboard.log.ops import Attempt, AttemptOp, AttemptWriteBackOp, decode_op
 from protocols.board_vectors import Dependency
-from protocols.tasks.handlers.version_claims import Claimant, ClaimVersion
+from protocols.reactions.version_claims import Claimant, ClaimVersion
 from protocols.tasks.messages import AttemptsReplaced, JobKey
 from protocols.wire import encode
 

@@ -9,7 +9,7 @@ import pytest
 from mesh.agent.context import counting
 from mesh.runtime.local_server import origins
 from protocols.blackboard.key_versions import KeyVersions
-from protocols.tasks.reactions import reactions
+from protocols.reactions import reactions
 from protocols.tasks.rows.chain_rows import ChainRows
 from tests.support.swarms import judge
 from tests.support.swarms.programs import Batch, Edit, Program, Reaction, Sale, Shop

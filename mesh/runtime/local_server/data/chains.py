@@ -76,13 +76,13 @@ from protocols.chains.messages import (
     home_of,
 )
 from protocols.errors import Refused
+from protocols.reactions.kept_states import EDIT, EXPIRY
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.causes import ENTRY, chains_in, opened, owner_in
 from protocols.tasks.chain_messages import ChainFailure, ChainGap
 from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import RunAnswered, TaskLookedUp, TasksListed
 from protocols.tasks.messages import PostAnnounced, Selection
-from protocols.tasks.reactions.kept_states import EDIT, EXPIRY
 from protocols.wire import NameField, encode
 
 SLICE_MS = 30_000
@@ -243,7 +243,7 @@ class ChainService:
         if not edits:
             await self._store(claim)
             return answer
-        terms_known = msgspec.to_builtins(self._core.tasks.known_reactions())
+        terms_known = msgspec.to_builtins(self._core.tasks.features.reactions.terms())
         entries = {full_key(each["key"]): each.get("value") for each in edits}
         if warning := why_unselected(entries, [*map(rule_of, terms_known)]):
             answer["warning"] = warning
@@ -414,7 +414,7 @@ class ChainService:
             if not number % TURN_KEYS:
                 await self._waits.sleep(0)
         spent = view.spent if view.has_ledger else await legacy.bill(self._registers, view)
-        joins = self._core.tasks.known_joins() if view.notices else set()
+        joins = self._core.tasks.features.reactions.joins() if view.notices else set()
         return ChainReport(
             chain=chain, state=view.state, tasks=view.tasks, spent=by_unit(spent),
             written=written, superseded=superseded, failed=list(map(_failed, view.failed)),

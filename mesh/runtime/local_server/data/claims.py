@@ -1,7 +1,7 @@
 """Lets only one of several reactions write a version of an entry back.
 
 Each peer compares a write-back with its own copy, where a rival's may not have arrived yet. So it
-first claims the version (`protocols/tasks/handlers/version_claims.py`). If another run has the
+first claims the version (`protocols/reactions/version_claims.py`). If another run has the
 claim, the write-back does not yield at once, because that run may never write:
 
     the holder's write arrives                              it yields, as to any other change
@@ -33,12 +33,12 @@ from protocols.board_vectors import dependencies_in, joined, vector_with
 from protocols.board_view import KeyVersion
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
+from protocols.reactions.requests import LookAtEntry
+from protocols.reactions.version_claims import Claimant, ClaimVersion
 from protocols.tasks.causes import ENTRY, author_in, decode_cause
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp
-from protocols.tasks.handlers.version_claims import Claimant, ClaimVersion
 from protocols.tasks.ids import partition_of_name
-from protocols.tasks.reactions.requests import LookAtEntry
 from protocols.tasks.state.task import FINISHED
 from protocols.wire import encode
 
@@ -71,7 +71,7 @@ class Claims:
         Return None if no claim is needed, because at most one reaction watches the key, or `cause`
         names no run.
         """
-        if not self._core.tasks.has_several_reactions(key):
+        if not self._core.tasks.features.reactions.has_several(key):
             return None
         hop = decode_cause(cause)
         return Claimant(hop.run, *(author_in(cause) or (hop.run, 0))) if hop and hop.run else None

@@ -18,8 +18,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.sessions import SESSION
 from protocols.errors import Refused
-from protocols.tasks.events import JoinTimedOut
-from protocols.tasks.reactions.joins import (
+from protocols.reactions.joins import (
     QUEUED_LIMIT,
     AddPart,
     FindJoins,
@@ -29,7 +28,8 @@ from protocols.tasks.reactions.joins import (
     QueuedList,
     WarnJoin,
 )
-from protocols.tasks.reactions.share import partition_of_key
+from protocols.reactions.share import partition_of_key
+from protocols.tasks.events import JoinTimedOut
 from protocols.wire import encode
 
 TIMED_OUT_LIMIT = 1024
@@ -47,7 +47,7 @@ class _Contribute(msgspec.Struct, forbid_unknown_fields=True):
 class JoinService:
     """Sends the parts that reactions contribute for an entry to the joins that collect them.
 
-    The leaders store the parts; see `protocols/tasks/reactions/joins.py`.
+    The leaders store the parts; see `protocols/reactions/joins.py`.
     """
 
     hears = (JoinTimedOut,)

@@ -8,8 +8,8 @@ from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import RETRY_NS
 from protocols.board_view import KeyVersion
 from protocols.errors import Refused
+from protocols.reactions.requests import LookAtEntry, Observers
 from protocols.tasks.ids import partition_of_name
-from protocols.tasks.reactions.requests import LookAtEntry, Observers
 
 
 async def await_observers(
@@ -23,7 +23,8 @@ async def await_observers(
         Refused: Busy, with a time at which to try again.
     """
     try:
-        if (partitions := core.tasks.observers_of(request, version)) is None:
+        partitions = core.tasks.features.reactions.observers_of(request, version)
+        if partitions is None:
             first = partition_of_name(request.key, await leaders.count())
             told = await leaders.ask(first, request, Observers, is_write=False)
             partitions = tuple(each for each in told.partitions if each != first)

@@ -11,7 +11,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
 from protocols.errors import Refused
-from protocols.tasks.reactions.requests import (
+from protocols.reactions.requests import (
     DUE_KEYS_LIMIT,
     WAITS_SHOWN,
     AwaitReactions,
@@ -25,7 +25,7 @@ from protocols.tasks.reactions.requests import (
     ShareView,
     WaitView,
 )
-from protocols.tasks.reactions.share import DropKind, ShareHistory
+from protocols.reactions.share import DropKind, ShareHistory
 
 
 class _Remove(msgspec.Struct, forbid_unknown_fields=True):
@@ -70,7 +70,7 @@ class ReactionService:
         shares, missing = await self._shares()
         rows = [_row(shares[name].values()) for name in sorted(shares)]
         for row in [row for row in rows if row["last_missed"]]:
-            if row["reaction"] in self._core.tasks.known_joins():
+            if row["reaction"] in self._core.tasks.features.reactions.joins():
                 row["last_missed"]["is_join"] = True
         return {"reactions": rows, "unavailable": missing}
 

@@ -14,8 +14,8 @@ from mesh.runtime.local_server.data.reactions import list_due
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.waits import Waits
+from protocols.reactions.joins import ERASED_RUNS_LIMIT, EraseParts, PartsChanged
 from protocols.tasks.events import TaskView
-from protocols.tasks.reactions.joins import ERASED_RUNS_LIMIT, EraseParts, PartsChanged
 from protocols.tasks.topics import erasure as events
 from protocols.voting.commands import EraseBallots
 from protocols.voting.messages import MARKS_LIMIT
@@ -79,7 +79,9 @@ class Copies:
 
     async def erase_parts(self, views: Sequence[TaskView]) -> None:
         """Erase the parts that these tasks have contributed, from the joins that have them."""
-        prefixes = tuple(it.prefix for it in self._core.tasks.known_reactions() if it.parts)
+        prefixes = tuple(
+            it.prefix for it in self._core.tasks.features.reactions.terms() if it.parts
+        )
         if not prefixes:
             return
         keys = ((dict(view.tags).get("key", ""), view.task) for view in views)

@@ -19,6 +19,7 @@ from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.run_requests import ask_about_run
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
+from protocols.reactions.requests import ListReactions, ShareList
 from protocols.tasks.events import RunAnswered
 from protocols.tasks.messages import PriorityWanted, TaskId
 from protocols.tasks.operations.pause import (
@@ -43,7 +44,6 @@ from protocols.tasks.pause_table import (
     Pause,
     PauseTable,
 )
-from protocols.tasks.reactions.requests import ListReactions, ShareList
 from protocols.wire import NAME_LIMIT, CountField
 
 FIRST_REQUEST = 1 << 42

@@ -1,8 +1,8 @@
 """Real peers show their agents, and refuse a file that exceeds their limits."""
 
 from protocols.gossip.messages import RECORD_SKILLS_LIMIT
+from protocols.reactions.reactions import REACTIONS_LIMIT
 from protocols.signals import LABELS_LIMIT
-from protocols.tasks.reactions.reactions import REACTIONS_LIMIT
 from tests.support.processes.rig import local_mesh, until
 
 PRICED = """

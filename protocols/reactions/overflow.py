@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
+from protocols.reactions.key_state import KeyState, Overflow
 from protocols.tasks.causes import chains_in
-from protocols.tasks.reactions.key_state import KeyState, Overflow
 from protocols.tasks.rows.chain_rows import KEY, ChainRows
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.rows import PartitionRows

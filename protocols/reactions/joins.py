@@ -28,13 +28,13 @@ from mesh.definitions.topic_format import (
 from protocols.board_vectors import extended, joined
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.reactions.key_state import KeyState, Part, Wait
+from protocols.reactions.reactions import Reactions
+from protocols.reactions.share import Share, partition_of_key
+from protocols.reactions.waits import displaced, lacking
 from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.reactions.key_state import KeyState, Part, Wait
-from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.reactions.share import Share, partition_of_key
-from protocols.tasks.reactions.waits import displaced, lacking
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.failures import winner_of

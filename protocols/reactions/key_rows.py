@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from protocols.board_view import Extent
-from protocols.tasks.reactions.key_state import (
+from protocols.reactions.key_state import (
     KeptState,
     KeyState,
     Maker,

@@ -15,8 +15,8 @@ overlooked either. That takes a round trip, and a commit only if the leader had 
 from collections.abc import Callable
 
 from protocols.board_view import Extent, KeyVersion
+from protocols.reactions.key_state import KeptState, KeyState
 from protocols.tasks.causes import ENTRY, decode_cause
-from protocols.tasks.reactions.key_state import KeptState, KeyState
 
 EXPIRY, EDIT = "(expiry)", "(edit)"
 """What has moved an entry on, if no reaction has. Neither is a valid name."""

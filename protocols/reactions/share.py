@@ -41,16 +41,16 @@ from mesh.definitions.selection import EntryRule
 from mesh.definitions.topic_format import parts_in_words
 from mesh.definitions.where import parse, with_decimal_ranges, with_decimals
 from protocols.board_view import BoardView, Extent, KeyVersion
+from protocols.reactions.key_rows import decode_state, encode_state
+from protocols.reactions.key_state import KeyState
+from protocols.reactions.large_keys import LargeKeys
+from protocols.reactions.merged_changes import waiting_chains
+from protocols.reactions.overflow import MERGED_LIMIT, OverflowRows
+from protocols.reactions.start import ALWAYS, Start
+from protocols.reactions.waits import WaitRows, is_gathering, lacking
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.chain_messages import ChainFailure
 from protocols.tasks.ids import partition_of_name
-from protocols.tasks.reactions.key_rows import decode_state, encode_state
-from protocols.tasks.reactions.key_state import KeyState
-from protocols.tasks.reactions.large_keys import LargeKeys
-from protocols.tasks.reactions.merged_changes import waiting_chains
-from protocols.tasks.reactions.overflow import MERGED_LIMIT, OverflowRows
-from protocols.tasks.reactions.start import ALWAYS, Start
-from protocols.tasks.reactions.waits import WaitRows, is_gathering, lacking
 from protocols.tasks.rows.chain_rows import KEY, ChainRows, failure_of
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.owners import Owners

@@ -9,15 +9,15 @@ same keys looks replaced: nobody declares it, or only a copy of the same agent d
 lists its agent's other reactions, because old and new workers overlap in a reload.
 
 A new reaction that states neither `renamed_from=` nor `start=` waits if its own agent has dropped
-one on the same keys (`skills/renames.py`). If that was another agent's, which may only be down, the
-new one runs, and has a warning until the old one is declared again or removed.
+one on the same keys (`tasks/skills/renames.py`). If that was another agent's, which may only be
+down, the new one runs, and has a warning until the old one is declared again or removed.
 """
 
 from collections.abc import Container, Mapping, Sequence
 
 from mesh.definitions.selection import common_prefix, dropped_reaction, unknown_rename
+from protocols.reactions.share import Share
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.share import Share
 from protocols.tasks.skills.renames import Renames
 
 NAMES_LIMIT = 32

@@ -28,9 +28,61 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
+from mesh.definitions.quantities import size_text
 from mesh.definitions.topic_format import BOARD_TOPIC, PAUSED, BoardChange, TopicEvent
-from protocols.board_view import BoardView, Extent, KeyVersion
+from protocols.board_view import BoardView, Extent, KeysChanged, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.reactions.dropped_work import DroppedWork, note_trouble
+from protocols.reactions.failures import is_failed
+from protocols.reactions.interim_states import UNSEEN, is_stranded, note_state
+from protocols.reactions.kept_states import (
+    EDIT,
+    EXPIRY,
+    earlier_state,
+    keep,
+    mover_of,
+    size_of,
+    version_of,
+)
+from protocols.reactions.key_state import (
+    KeyState,
+    Maker,
+    Need,
+    Run,
+    WriteBack,
+    end_batch,
+    give_task,
+    goes_back,
+    is_rewritten,
+    is_worked_off,
+    needs_fresh_copy,
+    note_cause,
+    note_removal,
+    note_yield,
+    observe,
+    start,
+)
+from protocols.reactions.late_reads import (
+    LateReads,
+    basis_of,
+    is_as_if_unbegun,
+)
+from protocols.reactions.merged_changes import hand_on, note_merged, note_unjudged
+from protocols.reactions.names import match_names, repeated_by
+from protocols.reactions.payers import choose_payer, lacks_payer, note_writers, why_unpaid
+from protocols.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
+from protocols.reactions.start import ALWAYS, Start, start_at
+from protocols.reactions.waits import (
+    RUNS_AGAIN,
+    displaced,
+    end_wait,
+    follow_batch,
+    follow_join,
+    is_gathering,
+    is_unsent,
+    keep_unsent,
+    lacking,
+)
 from protocols.tasks.bounds import (
     UNBOUND,
     ReactionTerms,
@@ -52,62 +104,11 @@ from protocols.tasks.pause_table import Pause
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.dropped_work import DroppedWork, note_trouble
-from protocols.tasks.reactions.failures import is_failed
-from protocols.tasks.reactions.interim_states import UNSEEN, is_stranded, note_state
-from protocols.tasks.reactions.kept_states import (
-    EDIT,
-    EXPIRY,
-    earlier_state,
-    keep,
-    mover_of,
-    size_of,
-    version_of,
-)
-from protocols.tasks.reactions.key_state import (
-    KeyState,
-    Maker,
-    Need,
-    Run,
-    WriteBack,
-    end_batch,
-    give_task,
-    goes_back,
-    is_rewritten,
-    is_worked_off,
-    needs_fresh_copy,
-    note_cause,
-    note_removal,
-    note_yield,
-    observe,
-    start,
-)
-from protocols.tasks.reactions.late_reads import (
-    LateReads,
-    basis_of,
-    is_as_if_unbegun,
-)
-from protocols.tasks.reactions.merged_changes import hand_on, note_merged, note_unjudged
-from protocols.tasks.reactions.names import match_names, repeated_by
-from protocols.tasks.reactions.payers import choose_payer, lacks_payer, note_writers, why_unpaid
-from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
-from protocols.tasks.reactions.start import ALWAYS, Start, start_at
-from protocols.tasks.reactions.waits import (
-    RUNS_AGAIN,
-    displaced,
-    end_wait,
-    follow_batch,
-    follow_join,
-    is_gathering,
-    is_unsent,
-    keep_unsent,
-    lacking,
-)
 from protocols.tasks.rows.chain_rows import failure_of
 from protocols.tasks.rows.index import BY_STATE
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.prefixes import new_number
-from protocols.tasks.skill_specs import reactions_in
+from protocols.tasks.skill_specs import KnownSkill, reactions_in
 from protocols.tasks.skills.declarations import NO_CLASH
 from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, SUPERSEDED, Task, steps_of
 from protocols.wire import encode
@@ -347,12 +348,12 @@ class Reactions(Feeder[Share]):
 
     # Looking at keys.
 
-    def keys_changed(self, keys: tuple[str, ...]) -> None:
+    def keys_changed(self, changed: KeysChanged, now: Now) -> None:
         """Queue changed blackboard keys for checking by the reactions whose prefixes match."""
         count = self._leaders.count
         for name, shares in self.shares.items():
             prefixes = tuple([share.terms.prefix for share in shares.values()])
-            for key in [key for key in keys if key.startswith(prefixes)]:
+            for key in [key for key in changed.keys if key.startswith(prefixes)]:
                 if (share := shares.get(partition_of_key(name, key, count))) is not None:
                     share.note_changed(key)
                     self._queue[share], self.due = None, 0
@@ -816,12 +817,14 @@ class Reactions(Feeder[Share]):
         is_own = share is not None and (task.id, share.progress.number) == (event.id, event.offset)
         return share if is_own else None
 
-    def admits(self, task: Task, event: TopicEvent, change: BoardChange, now: Now) -> bool:
+    def admits(self, task: Task, now: Now) -> bool:
         """Return whether a reaction's task may pass the gate. If it is outdated, cancel it.
 
         False can also mean that it waits, because another agent hosts its skill. The task also
         stops waiting for blackboard writes that have been given up as lost.
         """
+        if (event := task.bounds.event) is None or (change := event.change) is None:
+            return True
         share = self.share_of(task, event)
         is_redriven = not task.account.subscription and task.ending is None
         if share is not None and is_redriven and not self._reclaim(share, task, change, now):
@@ -901,12 +904,32 @@ class Reactions(Feeder[Share]):
         share.save()
         return not is_superseded
 
-    def data_of(self, task: Task, change: BoardChange) -> msgspec.Raw:
+    def has_made(self, event: TopicEvent) -> bool:
+        """Return whether an event is a change of the blackboard."""
+        return event.change is not None
+
+    def terms_of(self, task: Task, event: TopicEvent) -> ReactionTerms | None:
+        """Return the present declaration of a task's reaction, unless that was removed."""
+        share = self.share_of(task, event)
+        return None if share is None else share.terms
+
+    def misfit(self, event: TopicEvent, skill: str, known: KnownSkill, fault: str) -> str:
+        """Return the error of a task whose entry is too large or has a fault, and otherwise ""."""
+        takes_value = known.input_names is None or "value" in known.input_names
+        if takes_value and event.change is not None and event.change.size > VALUE_BYTES:
+            fault = f"its value is over {size_text(VALUE_BYTES)}, so take only `key` and read it"
+        return fault and (
+            f"the entry {event.key!r} does not fit {skill}: {fault}; correct the entry, or change "
+            "the reaction and redrive this task"
+        )
+
+    def data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
         """Return all the inputs that another version of a task's skill could take.
 
         If the entry has changed since the task was created, return the task's own input.
         """
-        wall_ms = task.accepted_wall // MILLISECOND_NS
+        change, wall_ms = event.change, task.accepted_wall // MILLISECOND_NS
+        assert change is not None, "the event of a reaction has a change"
         version = self._board.version(change.key, Extent(), wall_ms)
         if version.digest.hex() != change.version:
             return task.input
@@ -914,15 +937,17 @@ class Reactions(Feeder[Share]):
         taken = msgspec.msgpack.decode(task.input, type=dict[str, msgspec.Raw])
         version.value = bytes(taken.get("value", version.value))
         parts = taken.get("parts")
-        if parts is None and (event := task.bounds.event) and (share := self.share_of(task, event)):
+        if parts is None and (share := self.share_of(task, event)):
             state = share.get(change.key) if share.terms.parts else None
             if state is not None and state.wait and state.wait.version == version.digest:
                 return _data(change.key, version, share.waits.values(change.key, state.wait))
         return _data(change.key, version, parts)
 
-    def look(self, task: Task, event: TopicEvent, now: Now) -> None:
+    def look(self, task: Task, now: Now) -> None:
         """If a reaction's task has ended, record its outcome and free its key for the next task."""
         if task.state not in FINISHED or not task.account.subscription:
+            return
+        if (event := task.bounds.event) is None or event.change is None:
             return
         self._gate.note(task, subscription=0)
         if (share := self.share_of(task, event)) is None:
@@ -936,14 +961,14 @@ class Reactions(Feeder[Share]):
         share.held_runs.pop(task.id, None)
         may_have_changed = self._note_end(share, task, event, state)
         self._release_chains(share, task, event.key, state)
-        if share.terms.is_batch and event.change and self._is_cancelled_with_chain(task):
+        if share.terms.is_batch and self._is_cancelled_with_chain(task):
             keep_unsent(state, event.change.version)
             self._outcomes.warn(task, (RUNS_AGAIN,), now)
         if state.writers is not None:
             end_batch(state, has_left_items=task.state != DONE or (state.level or 0) > 0)
-        if state.wait is not None and event.change and task.error_kind != SUPERSEDED:
+        if state.wait is not None and task.error_kind != SUPERSEDED:
             end_wait(state, event.change.version)
-        if event.change and event.change.lacks and task.state == DONE:
+        if event.change.lacks and task.state == DONE:
             share.count_dropped("incomplete", event.key, task.accepted_wall // MILLISECOND_NS)
         share.put(event.key, state)
         share.progress.started -= 1

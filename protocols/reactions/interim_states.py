@@ -17,7 +17,7 @@ import msgspec
 from mesh.definitions.limits import UNDECODABLE
 from mesh.definitions.where import Where, conditions_in, field_at, matches
 from protocols.board_view import KeyVersion
-from protocols.tasks.reactions.key_state import KeyState, Maker, Run
+from protocols.reactions.key_state import KeyState, Maker, Run
 
 UNSEEN = b"?"
 """Stands for a state that a run has written, but that was replaced before the leader looked."""

@@ -14,8 +14,8 @@ that.
 from msgspec.structs import replace
 
 from protocols.board_view import KeyVersion
-from protocols.tasks.reactions.key_state import KeyState, Maker, Run
-from protocols.tasks.reactions.share import Share
+from protocols.reactions.key_state import KeyState, Maker, Run
+from protocols.reactions.share import Share
 
 REWRITTEN = (
     "its failed run has left it in a state that the reaction does not select, and its dead letter "

@@ -9,15 +9,15 @@ from mesh.definitions.selection import undeclared_rename
 from mesh.definitions.topic_format import Count, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.reactions.dropped_work import trouble_of
+from protocols.reactions.failures import handle_again, why_not_retried
+from protocols.reactions.reactions import Reactions
+from protocols.reactions.share import ReactionProgress, Share, ShareHistory
+from protocols.reactions.waits import lacking
 from protocols.signals import VECTOR_BYTES_LIMIT
 from protocols.tasks.chain_messages import Partitions
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
-from protocols.tasks.reactions.dropped_work import trouble_of
-from protocols.tasks.reactions.failures import handle_again, why_not_retried
-from protocols.tasks.reactions.reactions import Reactions
-from protocols.tasks.reactions.share import ReactionProgress, Share, ShareHistory
-from protocols.tasks.reactions.waits import lacking
 from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
 from protocols.tasks.rows.partition import Partition
 

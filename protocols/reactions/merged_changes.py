@@ -12,8 +12,8 @@ ends as superseded, and that chain gets a task of its own.
 from collections.abc import Callable
 
 from protocols.board_view import KeyVersion
+from protocols.reactions.key_state import KeyState, Need, distinct, take_back
 from protocols.tasks.causes import chains_in
-from protocols.tasks.reactions.key_state import KeyState, Need, distinct, take_back
 
 
 def note_merged(state: KeyState, version: KeyVersion, was_due: tuple[bytes, ...]) -> None:

@@ -13,6 +13,7 @@ payers.py        who pays for a batch
 reactions.py     looking at keys, and starting and ending their tasks
 requests.py      listing and removing reactions, and retrying their failed entries
 joins.py         the requests that add and erase the parts of joins
+known.py         what the services of a peer ask about the reactions that it knows
 
 A reaction's attempt waits for two version vectors before it starts: that in its cause, and
 that with which the last attempt for its key has ended. An attempt may be lost, so each step that it

@@ -13,9 +13,9 @@ so if any of them has one, the batch waits until its reaction says who pays.
 """
 
 from protocols.board_view import KeyVersion
+from protocols.reactions.key_state import KeyState, Writers
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.causes import Link, disowned, is_echo, of_owner, party_in
-from protocols.tasks.reactions.key_state import KeyState, Writers
 
 
 def note_writers(state: KeyState, version: KeyVersion, link: Link) -> None:

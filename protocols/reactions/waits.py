@@ -24,9 +24,9 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.where import Where
-from protocols.board_view import KeyVersion
+from protocols.board_view import KeyVersion, passes
+from protocols.reactions.key_state import KeyState, Part, Run, Wait
 from protocols.tasks.bounds import ReactionTerms
-from protocols.tasks.reactions.key_state import KeyState, Part, Run, Wait, passes
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.rows import PartitionRows
 

@@ -52,9 +52,9 @@ from math import ceil, log2
 import msgspec
 from msgspec.structs import replace
 
-from mesh.definitions.limits import LATEST_MS, UNDECODABLE
-from mesh.definitions.where import Where, matches
-from protocols.board_view import Extent, KeyVersion
+from mesh.definitions.limits import LATEST_MS
+from mesh.definitions.where import Where
+from protocols.board_view import Extent, KeyVersion, passes
 from protocols.tasks.bounds import ReactionTerms
 from protocols.tasks.causes import Link, chains_in, decode_cause, is_echo, party_in
 from protocols.tasks.chain_messages import ChainFailure
@@ -501,11 +501,3 @@ def _below_ms(version: KeyVersion, above: float | None) -> int:
 
 def _is_selected(version: KeyVersion, above: float | None, where: Where) -> bool:
     return (above is None or _below_ms(version, above) > 0) and passes(version, where)
-
-
-def passes(version: KeyVersion, where: Where) -> bool:
-    """Return whether an entry's value passes a reaction's `where=` filter, if it has one."""
-    try:
-        return not where or matches(where, msgspec.msgpack.decode(version.value))
-    except UNDECODABLE:
-        return False

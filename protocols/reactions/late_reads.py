@@ -1,7 +1,7 @@
 """What becomes of a reaction's task if its entry changes before the handler begins.
 
 The leader compares the two at the gate and when it sends an attempt. The worker's peer does so when
-it has a free slot, and gives the job back (`worker/replaced_entries.py`).
+it has a free slot, and gives the job back (`tasks/worker/replaced_entries.py`).
 
     the entry is unchanged, or cannot be judged     the task goes on
     its state is kept (`kept_states`)               the same
@@ -24,9 +24,9 @@ A worker's peer that has a newer state gives the attempt back as `entry-replaced
 retry.
 
 A run that was rewound for a provider's outage or a stale read is compared again before it goes on,
-if its history has only reads, waits, votes, questions and model requests (`state/effects.py`). A
-step that runs the application's own function is an effect, even if that asks a model. Any change
-then ends it as `Superseded`, and its state counts as unhandled.
+if its history has only reads, waits, votes, questions and model requests
+(`tasks/state/effects.py`). A step that runs the application's own function is an effect, even if
+that asks a model. Any change then ends it as `Superseded`, and its state counts as unhandled.
 
 Only the leader changes an input, because a replay needs the one that was committed, so a worker's
 peer gives an outdated job back. Unstarted reactions wait at the peer, and are not sent ahead to
@@ -48,6 +48,17 @@ from protocols.board_view import (
     SeenVersion,
 )
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.reactions.kept_states import earlier_state, version_of
+from protocols.reactions.key_state import (
+    KeyState,
+    Maker,
+    WriteBack,
+    is_rewritten,
+    start,
+    take_back,
+)
+from protocols.reactions.payers import lacks_payer
+from protocols.reactions.share import Share
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
 from protocols.tasks.causes import chains_in, is_shared, seen_in, signature_of, with_seen
 from protocols.tasks.context import LeaderContext
@@ -57,17 +68,6 @@ from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
 from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.kept_states import earlier_state, version_of
-from protocols.tasks.reactions.key_state import (
-    KeyState,
-    Maker,
-    WriteBack,
-    is_rewritten,
-    start,
-    take_back,
-)
-from protocols.tasks.reactions.payers import lacks_payer
-from protocols.tasks.reactions.share import Share
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.declarations import strangers_among
 from protocols.tasks.state.effects import may_have_had_effects
