@@ -9,8 +9,8 @@ from protocols.tasks.rows import tables
 from protocols.tasks.rows.actor_rows import ACTORS
 from protocols.tasks.rows.tables import Row
 from protocols.tasks.state.schedule import SCHEDULE
-from protocols.tasks.topics.log import TOPICS
-from protocols.tasks.topics.subscription import SUBSCRIPTIONS
+from protocols.topics.log import TOPICS
+from protocols.topics.subscription import SUBSCRIPTIONS
 
 
 class Survey:

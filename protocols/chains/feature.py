@@ -12,12 +12,15 @@ from protocols.tasks.chain_messages import ChainStirred
 from protocols.tasks.engine import Engine
 from protocols.tasks.hooks import Check
 from protocols.tasks.messages import REST, PostAnnounced
+from protocols.topics.deliveries import Deliveries
+from protocols.topics.led_topics import LedTopics
 
 
-def attach_chains(engine: Engine, reactions: Reactions) -> None:
+def attach_chains(
+    engine: Engine, reactions: Reactions, topics: LedTopics, deliveries: Deliveries
+) -> None:
     """Let clients and workflows wait for chains, and have leaders report, cancel and erase them."""
     context, hooks = engine.context, engine.context.hooks
-    topics, deliveries = engine.topics, engine.deliveries
 
     waits = ChainWaits(engine.clients, engine.open_steps)
     hooks.commands[AwaitChain] = waits.want

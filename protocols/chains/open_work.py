@@ -58,8 +58,8 @@ from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.task import ACCEPTED, DONE, SUPERSEDED, UNFINISHED, WAITING, Task
 from protocols.tasks.state.waiting import awaited_steps
 from protocols.tasks.stored.reading import peek
-from protocols.tasks.topics.deliveries import Deliveries
-from protocols.tasks.topics.led_topics import LedTopics
+from protocols.topics.deliveries import Deliveries
+from protocols.topics.led_topics import LedTopics
 from protocols.wire import TEXT_LIMIT, encode
 
 CLOSED_LIMIT = 256

@@ -15,6 +15,7 @@ from protocols.schedules.feature import attach_schedules
 from protocols.tasks import messages as task_messages
 from protocols.tasks.engine import Engine
 from protocols.tokens.feature import attach_tokens
+from protocols.topics.feature import attach_topics
 
 KINDS = (*task_messages.KINDS, *chain_messages.KINDS)
 """The messages that the engine and its features take from other peers."""
@@ -30,9 +31,10 @@ class Features(NamedTuple):
 
 def attach_features(engine: Engine) -> Features:
     """Build all features for one peer, and attach them to its task engine."""
+    topics, deliveries = attach_topics(engine)
     reactions = attach_reactions(engine)
     attach_tokens(engine)
     attach_queues(engine)
     attach_schedules(engine)
-    attach_chains(engine, reactions)
+    attach_chains(engine, reactions, topics, deliveries)
     return Features(KnownReactions(engine.context.catalogue, reactions))

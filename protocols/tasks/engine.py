@@ -27,8 +27,6 @@ from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.topics.deliveries import Deliveries
-from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
 
@@ -64,8 +62,6 @@ class Engine:
     local: LocalStore
     discarded: DiscardedRows
     channels: Channels
-    topics: LedTopics
-    deliveries: Deliveries
     versions: Versions
     quoted: QuotedTasks
     expiring: ExpiringValues

@@ -95,6 +95,9 @@ class Part:
         If the change names no peer or no partition, that argument is empty or `ANY_PARTITION`.
         """
 
+    def partition_routed(self, now: Now) -> None:
+        """Handle news of where a partition is, which also tells how many partitions there are."""
+
     def leadership_started(self, partition: int, now: Now) -> None:
         """Handle this peer becoming a partition's leader, just after its tasks were loaded."""
 
@@ -209,6 +212,11 @@ class Parts:
         """Announce that a peer came or went, or that a partition has another leader."""
         for part in self._with["leaders_changed"]:
             part.leaders_changed(peer, partition, now)
+
+    def partition_routed(self, now: Now) -> None:
+        """Announce that there is news of where a partition is."""
+        for part in self._with["partition_routed"]:
+            part.partition_routed(now)
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Announce that this peer leads a partition."""

@@ -26,7 +26,7 @@ from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
-from protocols.tasks.hooks import Hooks, Observer
+from protocols.tasks.hooks import Hooks
 from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
@@ -108,10 +108,6 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
-from protocols.tasks.topics.deliveries import Deliveries
-from protocols.tasks.topics.led_topics import LedTopics
-from protocols.tasks.topics.requests import TopicRequests
-from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -236,14 +232,6 @@ class TaskLeader:
         self.settlements = UncommittedSettlements(context)
         subtotals = Subtotals(context)
         self.registers = registers = Registers(leaders, rng, outbox)
-        self.topics = LedTopics(context)
-        self.retention = Retention(context, self.topics)
-        self.deliveries = Deliveries(
-            context, pools, gate, self.versions, self.attempts, self.submissions, self.topics,
-            self.retention,
-        )  # fmt: skip
-        hooks.sources.append(self.deliveries)
-        hooks.observers.append(Observer("event", self.deliveries.look))
         delivery_updates = DeliveryUpdates(context, self.versions, self.attempts)
         ledger = Ledger(context, gate, local)
         self.reports = SpendingReports(context, gate, ledger, expiring)
@@ -312,14 +300,10 @@ class TaskLeader:
         self.survey_handlers = SurveyHandlers(
             context, local, self.queries, self.all_questions, self.redrives
         )
-        topic_requests = TopicRequests(
-            context, discarded, expiring, self.topics, self.deliveries, self.retention
-        )
         table = hooks.requests
         EngineRequests(context, gate).add_requests(table)
         self.pause_replication.add_requests(table)
         ActorAdministration(actor_expiry).add_requests(table)
-        topic_requests.add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
         # The upcalls: these parts call one that is built on top of them.
@@ -342,7 +326,6 @@ class TaskLeader:
             open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
             local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
             self.indexer, discarded, expiring, self.mailboxes, actor_expiry, self.versions,
-            self.topics, self.deliveries, self.retention,
         )  # fmt: skip
         """The parts that are notified before those of the features, in this order."""
         self.last_parts: tuple[Part, ...] = (

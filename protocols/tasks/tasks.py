@@ -218,8 +218,8 @@ class Tasks(Generic[F]):
             submissions=leader.submissions, registers=leader.registers, clients=clients,
             board=board, attempts=leader.attempts, stopping=leader.stopping,
             open_steps=leader.open_steps, local=leader.local, discarded=leader.discarded,
-            channels=leader.channels, topics=leader.topics, deliveries=leader.deliveries,
-            versions=leader.versions, quoted=leader.quoted, expiring=leader.expiring,
+            channels=leader.channels, versions=leader.versions, quoted=leader.quoted,
+            expiring=leader.expiring,
         )  # fmt: skip
         self.features = attach_features(engine)
         self._parts.register(
@@ -462,7 +462,7 @@ class Tasks(Generic[F]):
 
     def subscribers(self, topic: str) -> list[str]:
         """Return the hosted skills that are known to subscribe to a topic."""
-        declared = self._leader.topics.declared.values()
+        declared = self._catalogue.subscriptions.values()
         return [skill for skill, terms in declared if terms.topic == topic]
 
     def input_schema(self, skill: str, version: str) -> bytes | None:
@@ -566,7 +566,7 @@ class Tasks(Generic[F]):
     @property
     def declared_subscriptions(self) -> tuple[tuple[str, str], ...]:
         """The topic and the name of each subscription that a hosted skill is known to declare."""
-        return tuple(self._leader.topics.declared)
+        return tuple(self._catalogue.subscriptions)
 
     @property
     def declared_reactions(self) -> tuple[str, ...]:
@@ -815,7 +815,7 @@ class Tasks(Generic[F]):
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
         self._leaders.routed(command, now.monotonic_ns)
-        self._leader.deliveries.hosts_changed(now)
+        self._parts.partition_routed(now)
         self._leader.pager.look_again()
         self._leaders_changed(now, partition=command.partition)
 

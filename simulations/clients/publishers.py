@@ -9,8 +9,8 @@ from mesh.definitions.topic_format import TOPIC_FULL
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
-from protocols.tasks.topics.log import partition_of_topic
-from protocols.tasks.topics.requests import (
+from protocols.topics.log import partition_of_topic
+from protocols.topics.requests import (
     ListTopics,
     NewEvent,
     Publish,

@@ -11,9 +11,9 @@ from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.rows.actor_rows import ActorRows
 from protocols.tasks.state.task import Task
-from protocols.tasks.topics.led_topics import Topic
-from protocols.tasks.topics.log import Log
-from protocols.tasks.topics.subscription import Subscription
+from protocols.topics.led_topics import Topic
+from protocols.topics.log import Log
+from protocols.topics.subscription import Subscription
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing
 
 
@@ -39,7 +39,7 @@ def _unordered_keys() -> Patch:
     return Patches(
         patch.object(Subscription, "_occupy", lambda *_: True),
         # A checker has to notice it, and not only the leader's own assertion.
-        patch("protocols.tasks.topics.deliveries.Deliveries.check", nothing),
+        patch("protocols.topics.deliveries.Deliveries.check", nothing),
     )
 
 

@@ -13,7 +13,7 @@ from protocols.tasks.rows.actor_rows import ACTORS, EXPIRIES, MAILBOXES, MEMORIE
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.owners import OWNERS
 from protocols.tasks.rows.prefixes import GARBAGE
-from protocols.tasks.topics.subscription import WAITING
+from protocols.topics.subscription import WAITING
 from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.peer import SimulatedPeer
 from simulations.world.replica_disks import partitions_on

@@ -5,9 +5,9 @@ import pytest
 
 from mesh.definitions.topic_format import Missed, TopicEvent
 from protocols.tasks.rows.rows import PartitionRows
-from protocols.tasks.topics import requests
-from protocols.tasks.topics.log import Event, Log, LogHead, partition_of_topic
-from protocols.tasks.topics.subscription import Progress, Subscription
+from protocols.topics import requests
+from protocols.topics.log import Event, Log, LogHead, partition_of_topic
+from protocols.topics.subscription import Progress, Subscription
 from protocols.wire import encode
 from tests.support.protocols.empty_rows import EMPTY
 

@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from protocols.tasks.messages import NIL
 from protocols.tasks.rows.rows import PartitionRows
-from protocols.tasks.topics.log import Event, Log, LogHead
-from protocols.tasks.topics.subscription import WAITING, Progress, Subscription
+from protocols.topics.log import Event, Log, LogHead
+from protocols.topics.subscription import WAITING, Progress, Subscription
 from tests.support.protocols.empty_rows import EMPTY
 
 ACTIONS = st.tuples(st.sampled_from(["take", "take", "finish", "drop"]), st.integers(0, 5))

@@ -14,10 +14,10 @@ from mesh.runtime.local_server.sessions import SESSION
 from protocols.errors import Refused
 from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
 from protocols.tasks.causes import stamped
-from protocols.tasks.topics import requests
-from protocols.tasks.topics.log import STATED_AGE, partition_of_topic
-from protocols.tasks.topics.requests import SubscriptionView, TopicList, TopicView
-from protocols.tasks.topics.subscription import Progress
+from protocols.topics import requests
+from protocols.topics.log import STATED_AGE, partition_of_topic
+from protocols.topics.requests import SubscriptionView, TopicList, TopicView
+from protocols.topics.subscription import Progress
 from protocols.trace_context import continued
 from protocols.wire import encode
 

@@ -16,7 +16,7 @@ from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.waits import Waits
 from protocols.reactions.joins import ERASED_RUNS_LIMIT, EraseParts, PartsChanged
 from protocols.tasks.events import TaskView
-from protocols.tasks.topics import erasure as events
+from protocols.topics import erasure as events
 from protocols.voting.commands import EraseBallots
 from protocols.voting.messages import MARKS_LIMIT
 

@@ -21,13 +21,13 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.parts import Part
 from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.skills.declarations import NO_CLASH, Clash
-from protocols.tasks.topics.log import (
+from protocols.topics.log import (
     TOPICS,
     Log,
     LogHead,
     partition_of_topic,
 )
-from protocols.tasks.topics.subscription import SUBSCRIPTIONS, Progress, Subscription
+from protocols.topics.subscription import SUBSCRIPTIONS, Progress, Subscription
 
 TOPICS_LIMIT = SUBSCRIPTIONS_LIMIT = 1024
 """How many of each one partition holds."""

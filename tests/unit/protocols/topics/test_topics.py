@@ -11,9 +11,9 @@ from protocols.signals import RowsChanged, SpaceReported, SpaceUse
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered, TasksAccepted
 from protocols.tasks.lifecycle import feeder
-from protocols.tasks.topics import led_topics, retention
-from protocols.tasks.topics.log import DAY_MS, RETENTION_MS, partition_of_topic
-from protocols.tasks.topics.requests import (
+from protocols.topics import led_topics, retention
+from protocols.topics.log import DAY_MS, RETENTION_MS, partition_of_topic
+from protocols.topics.requests import (
     AwaitSubscription,
     ListTopics,
     NewEvent,

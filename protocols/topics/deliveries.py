@@ -46,10 +46,10 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.task import DONE, FINISHED, Task
-from protocols.tasks.topics.led_topics import LedTopics
-from protocols.tasks.topics.log import Event
-from protocols.tasks.topics.retention import Retention
-from protocols.tasks.topics.subscription import Subscription, joined
+from protocols.topics.led_topics import LedTopics
+from protocols.topics.log import Event
+from protocols.topics.retention import Retention
+from protocols.topics.subscription import Subscription, joined
 from protocols.wire import encode
 
 
@@ -81,6 +81,10 @@ class Deliveries(Feeder[Subscription]):
         return self._topics.clash(*names[:2]).text or self._why_stuck(subscription)
 
     # Starting.
+
+    def partition_routed(self, now: Now) -> None:
+        """Read the subscriptions again, as a topic's partition may only now be known."""
+        self.hosts_changed(now)
 
     def _declare(self, now: Now) -> None:
         topics = self._topics

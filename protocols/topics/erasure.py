@@ -10,7 +10,7 @@ import msgspec
 
 from mesh.definitions.topic_format import Name
 from protocols.tasks.causes import Digest, author_in, marks_in
-from protocols.tasks.topics.led_topics import Topic
+from protocols.topics.led_topics import Topic
 from protocols.wire import CountField
 
 MARKS_LIMIT = 16_384

@@ -16,8 +16,8 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.expiry.sweeper import Sweeper
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.topics.led_topics import LedTopics, Topic
-from protocols.tasks.topics.log import STATED_AGE
+from protocols.topics.led_topics import LedTopics, Topic
+from protocols.topics.log import STATED_AGE
 
 ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
 

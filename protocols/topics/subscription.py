@@ -25,7 +25,7 @@ from mesh.definitions.topic_format import Missed
 from protocols.tasks.expiry.values import hash_of
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.owners import Owners
-from protocols.tasks.topics.log import Event, Log
+from protocols.topics.log import Event, Log
 from protocols.wire import encode
 
 SUBSCRIPTIONS, WAITING = b"S/", b"W/"

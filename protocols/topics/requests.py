@@ -32,10 +32,10 @@ from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.prefixes import new_number
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
-from protocols.tasks.topics.deliveries import Deliveries
-from protocols.tasks.topics.erasure import EraseEvents, EventsErased, erase_events
-from protocols.tasks.topics.led_topics import LedTopics, Topic
-from protocols.tasks.topics.log import (
+from protocols.topics.deliveries import Deliveries
+from protocols.topics.erasure import EraseEvents, EventsErased, erase_events
+from protocols.topics.led_topics import LedTopics, Topic
+from protocols.topics.log import (
     DAY_MS,
     RETENTION_MS,
     STATED_AGE,
@@ -43,8 +43,8 @@ from protocols.tasks.topics.log import (
     Event,
     LogHead,
 )
-from protocols.tasks.topics.retention import Retention
-from protocols.tasks.topics.subscription import Progress
+from protocols.topics.retention import Retention
+from protocols.topics.subscription import Progress
 from protocols.trace_context import continued
 from protocols.wire import TEXT_LIMIT, encode
 
