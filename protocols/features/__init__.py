@@ -6,6 +6,7 @@ one. Nothing is discovered, so a feature that is not listed here does not exist.
 
 from typing import NamedTuple
 
+from protocols.actors.feature import attach_actors
 from protocols.chains import messages as chain_messages
 from protocols.chains.feature import attach_chains
 from protocols.queues.feature import attach_queues
@@ -31,6 +32,7 @@ class Features(NamedTuple):
 
 def attach_features(engine: Engine) -> Features:
     """Build all features for one peer, and attach them to its task engine."""
+    attach_actors(engine)
     topics, deliveries = attach_topics(engine)
     reactions = attach_reactions(engine)
     attach_tokens(engine)

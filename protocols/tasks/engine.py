@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from protocols.board_view import BoardView
 from protocols.identity import Keyring
-from protocols.tasks.actors.channels import Channels
+from protocols.tasks.channels import Channels
 from protocols.tasks.context import ClientContext, LeaderContext
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
@@ -18,6 +18,7 @@ from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.budgets import Budgets
+from protocols.tasks.limits.extras import ExtraCosts
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -65,3 +66,4 @@ class Engine:
     versions: Versions
     quoted: QuotedTasks
     expiring: ExpiringValues
+    extras: ExtraCosts

@@ -12,9 +12,9 @@ import msgspec
 
 from mesh.definitions.topic_format import TopicEvent
 from protocols.machine import Now
-from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
+from protocols.tasks.bounds import Amounts, ReactionTerms, SubscriptionTerms
 from protocols.tasks.events import Settled
-from protocols.tasks.messages import MessageGiven
+from protocols.tasks.messages import MessageGiven, Operations, PartialAnswer, Step, StepTold
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.request_table import RequestTable
@@ -103,6 +103,51 @@ class EntryObserver(Protocol):
         """Record the blackboard writes of a running attempt, in case the attempt is lost."""
 
 
+class StandIns(Protocol):
+    """Connects a caller's *stand-in*, a child that never runs, with a turn in another partition."""
+
+    def forward(self, task: Task, now: Now) -> None:
+        """Send on the call of a stand-in that has reached the gate."""
+
+    def has_arrived(self, stand_in: Task) -> bool:
+        """Return whether the task that a stand-in stands for is known to exist."""
+
+    def wind_down(self, caller: Task, child: Task, why: str) -> bool:
+        """Ask to stop what a child stands for. Return whether the child has to await its end."""
+
+    def abandon(self, turn: Task, why: str, now: Now) -> None:
+        """Cancel a turn whose caller has left, once no other call waits for it."""
+
+
+class TurnPayments(Protocol):
+    """Carries the requests of budgets between a turn and the caller's run that pays for it."""
+
+    def reserve(self, turn: Task, total: Amounts) -> None:
+        """Ask the caller to reserve `total` for a turn in all."""
+
+    def deny(self, stand_in: Task, why: str) -> None:
+        """Tell a turn that what it has asked for cannot be reserved."""
+
+    def give_back(self, turn: Task) -> None:
+        """Free what the caller has reserved, and a turn no longer needs."""
+
+    def ask_for_registers(self, turn: Task) -> None:
+        """Ask the caller to share its budgets with a turn's voters and chains."""
+
+
+class TurnMemory(Protocol):
+    """Gives an attempt at a turn its actor's memory, and takes the changes that come back."""
+
+    def snapshot(self, task: Task) -> bytes:
+        """Return a copy of the actor's memory, with which an attempt may defer steps, or b""."""
+
+    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
+        """Apply and record the memory steps sent with an outcome. Return an error text, or ""."""
+
+    def note_partial(self, task: Task, partial: PartialAnswer) -> None:
+        """Store a turn's partial answer, which is added to the memory if the turn is cancelled."""
+
+
 class BuiltInSkill(Protocol):
     """A skill whose tasks never reach a worker, because a feature carries them out at the gate."""
 
@@ -135,6 +180,8 @@ class Hooks:
         """These run first at the gate, also for a task whose start time has not come."""
         self.checks: list[Check] = []
         """These run at the gate once a task's start time has come, before pauses and limits."""
+        self.late_checks: list[Check] = []
+        """These run once its version and input are settled too, so they may take a lock."""
         self.slot_checks: list[Check] = []
         """These run when a queued task is offered a slot. One that fails goes back to the gate."""
         self.observers: list[Observer] = []
@@ -147,9 +194,19 @@ class Hooks:
         """Each gets the ends of the tasks, in any partition, that this leader follows."""
         self.skills: dict[str, BuiltInSkill] = {}
         """The built-in skills, by name."""
+        self.steps: dict[str, Callable[[Task, Step, Operations, Now], StepSnapshot]] = {}
+        """By kind, who carries out a step in the commit that records it, and returns the record."""
+        self.reads: dict[str, Callable[[Task, Step, Now], StepTold]] = {}
+        """By kind, who answers an attempt's request that is not recorded as a step."""
         self.waits: dict[str, Callable[[Task, StepSnapshot, Now], None]] = {}
         """By kind, who ends a workflow's open step. It is told again at every new leader."""
         self.stops: list[Callable[[Task, Steps, Now], None]] = []
         """Each is told when a task with steps or posts has ended, or its undo steps are due."""
         self.chain_changes: list[Callable[[Now], None]] = []
         """Each is told when a commit changes the rows of a chain."""
+        self.stand_ins: list[StandIns] = []
+        """These connect calls with the turns of actors."""
+        self.turn_payments: list[TurnPayments] = []
+        """These let turns spend from the budgets of their callers."""
+        self.memories: list[TurnMemory] = []
+        """These carry an actor's memory to and from the attempts at its turns."""

@@ -1604,7 +1604,7 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
-# Between the leaders of two partitions: `actors/channels.py`.
+# Between the leaders of two partitions: `tasks/channels.py`.
 
 CHANNEL_BATCH = 128
 ChannelPosition = tuple[CountField, CountField]

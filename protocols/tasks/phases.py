@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from protocols.effects import Effect, Emit
 from protocols.machine import Now
-from protocols.tasks.actors.channels import Channels
+from protocols.tasks.channels import Channels
 from protocols.tasks.events import Drained
 from protocols.tasks.hooks import Hooks
 from protocols.tasks.lifecycle.attempts import Attempts

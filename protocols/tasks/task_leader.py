@@ -11,12 +11,7 @@ from collections.abc import Callable
 from protocols.board_view import BoardView
 from protocols.identity import Keyring
 from protocols.machine import Now
-from protocols.tasks.actors.administration import ActorAdministration
-from protocols.tasks.actors.calls import ActorCalls
-from protocols.tasks.actors.channels import Channels
-from protocols.tasks.actors.expiry import ActorExpiry
-from protocols.tasks.actors.mailboxes import Mailboxes
-from protocols.tasks.actors.turn_steps import TurnSteps
+from protocols.tasks.channels import Channels
 from protocols.tasks.context import Context, RunsAge
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
@@ -212,20 +207,7 @@ class TaskLeader:
         self.channels = Channels(context)
         self.expiring = expiring = ExpiringValues(context)
         self.discarded = discarded = DiscardedRows(context)
-        actor_expiry = ActorExpiry(context, discarded)
-        self.mailboxes = Mailboxes(
-            context, pools, gate, self.versions, outcomes, self.attempts, actor_expiry,
-            open_steps.end,
-        )  # fmt: skip
-        turn_steps = TurnSteps(context, gate, self.mailboxes)
-        self.actor_calls = ActorCalls(
-            context, pools, gate, self.versions, outcomes, self.submissions, self.channels,
-            self.mailboxes,
-        )  # fmt: skip
-        withdrawals = Withdrawals(
-            context, self.attempts, open_steps, self.stopping, fork_groups,
-            self.actor_calls.wind_down,
-        )  # fmt: skip
+        withdrawals = Withdrawals(context, self.attempts, open_steps, self.stopping, fork_groups)
         self.consequences = Consequences(
             context, outcomes, open_steps, self.stopping, withdrawals, local, fork_groups, gate
         )
@@ -237,14 +219,14 @@ class TaskLeader:
         self.reports = SpendingReports(context, gate, ledger, expiring)
         self.budgets = Budgets(
             context, gate, registers, self.settlements, subtotals, self.attempts, self.submissions,
-            self.actor_calls, local, ledger, SharedBudgets(context, gate, expiring),
+            local, ledger, SharedBudgets(context, gate, expiring),
         )  # fmt: skip
-        self._extras = ExtraCosts(context, gate, ledger, registers, outcomes)
+        self.extras = ExtraCosts(context, gate, ledger, registers, outcomes)
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
-            context, local, pools, gate, outcomes, registers, self.budgets, self._extras,
-            self.settlements, subtotals, cache, self.versions, self.mailboxes,
-            self.actor_calls, delivery_updates, permits, self.kept_calls,
+            context, local, pools, gate, outcomes, registers, self.budgets, self.extras,
+            self.settlements, subtotals, cache, self.versions, delivery_updates, permits,
+            self.kept_calls,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
@@ -257,10 +239,10 @@ class TaskLeader:
         self.forwarded = ForwardedSubmissions(
             context, self.admission, self.claims, self.submissions, self.watchers
         )
+        worker_versions = WorkerVersions(self.attempts, outcomes, self.versions)
         self.step_requests = StepRequests(
             context, outcomes, self.submissions, open_steps, withdrawals, replies, self.claims,
-            local, self.gatekeeper, turn_steps, fork_groups,
-            WorkerVersions(self.attempts, outcomes, self.versions), readoption, self.attempts,
+            local, self.gatekeeper, fork_groups, worker_versions, readoption, self.attempts,
         )  # fmt: skip
         self.resumption = Resumption(
             context, gate, outcomes, self.attempts, self.submissions, self.stopping, local,
@@ -286,16 +268,12 @@ class TaskLeader:
         self.queries = Queries(context, self.lists, breakers, reasons, pools.decisions)
         self.all_questions = AllQuestions(context, self.questions)
         self.answers = SignalsAndAnswers(context, keyring, trust, open_steps, compile_schema)
-        cancels = Cancels(
-            context, keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
-            gate,
-        )  # fmt: skip
+        cancels = Cancels(context, keyring, self.attempts, self.stopping, local, self.queries, gate)
         priorities = Priorities(context, local, gate, self.versions)
         self.pause_replication = PauseReplication(context, gate, self.versions)
         self.lookup_handlers = LookupHandlers(
-            context, self.actor_calls, self.loader, self.pager, self.queries,
-            self.answers, self.run_requests, self.erasure, cancels, priorities,
-            Feedback(context, gate, local, self.records),
+            context, self.loader, self.pager, self.queries, self.answers, self.run_requests,
+            self.erasure, cancels, priorities, Feedback(context, gate, local, self.records),
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
             context, local, self.queries, self.all_questions, self.redrives
@@ -303,19 +281,16 @@ class TaskLeader:
         table = hooks.requests
         EngineRequests(context, gate).add_requests(table)
         self.pause_replication.add_requests(table)
-        ActorAdministration(actor_expiry).add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
         # The upcalls: these parts call one that is built on top of them.
         partitions.load_family = self.loader.page_in
-        self.attempts.actor_memory = turn_steps
-        self.mailboxes.report_wait = self.actor_calls.report_wait
-        self.actor_calls.budgets = self.quoted.budgets = self.budgets
+        self.quoted.budgets = self.budgets
         readoption.reopen_tab = self.budgets.reopen
         self.attempts.allowance = self.budgets.allowance
         self.attempts.settle_outage = self.budgets.settle_outage
         self.attempts.charge_late = self.budgets.ended_late
-        self.attempts.bill_extras = self.actor_calls.bill_extras = self._extras.take
+        self.attempts.bill_extras = self.extras.take
         self.unloading.forget_idle = self.pager.forget
         workflow_outcomes.take_outage = outages.take
         workflow_outcomes.drop_stale_reads = outages.drop_stale_reads
@@ -325,7 +300,7 @@ class TaskLeader:
             absent, self.quoted, price_book, self.prices, self.records, self.task_timers,
             open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
             local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
-            self.indexer, discarded, expiring, self.mailboxes, actor_expiry, self.versions,
+            self.indexer, discarded, expiring, self.versions,
         )  # fmt: skip
         """The parts that are notified before those of the features, in this order."""
         self.last_parts: tuple[Part, ...] = (

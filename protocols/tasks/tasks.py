@@ -7,7 +7,6 @@ to itself, as it would to any other peer. See docs/design/tasks.md.
 
 import random
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import Any, ClassVar, Generic, TypeVar, get_args
 
 import msgspec
@@ -219,7 +218,7 @@ class Tasks(Generic[F]):
             board=board, attempts=leader.attempts, stopping=leader.stopping,
             open_steps=leader.open_steps, local=leader.local, discarded=leader.discarded,
             channels=leader.channels, versions=leader.versions, quoted=leader.quoted,
-            expiring=leader.expiring,
+            expiring=leader.expiring, extras=leader.extras,
         )  # fmt: skip
         self.features = attach_features(engine)
         self._parts.register(
@@ -993,9 +992,6 @@ class Tasks(Generic[F]):
         ),
         messages.PermitsWanted: lambda of, link, message, now: of.gatekeeper.called(message),
         messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
-        messages.ChannelBatch: lambda of, link, message, now: of.channels.received(
-            link, message, partial(of.actor_calls.apply, link), now
-        ),
         messages.ChannelAck: lambda of, link, message, now: of.channels.acknowledged(
             link, message, now.monotonic_ns
         ),

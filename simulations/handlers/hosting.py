@@ -18,11 +18,11 @@ from mesh.local.errors import TaskFailed
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
 from mesh.local.options import Backoff
 from mesh.runtime.local_server.connection import InsideLink
+from protocols.actors import mailboxes
 from protocols.chains import verdicts
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.reactions import reactions, share
-from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuote, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted

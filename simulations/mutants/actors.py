@@ -3,9 +3,9 @@
 from typing import Any
 from unittest.mock import patch
 
-from protocols.tasks.actors.channels import Channels
-from protocols.tasks.actors.mailboxes import Mailboxes
+from protocols.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Address
+from protocols.tasks.channels import Channels
 from protocols.tasks.lifecycle import submission
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.placement.gate import Gate

@@ -1,7 +1,7 @@
 """What a turn has streamed and not stored, for a handler with ``keep_partial=``.
 
 A cancelled handler can record no step. So each attempt that ends without a result reports this
-text, and the leader appends it if the turn is cancelled (`protocols/tasks/actors/turn_steps.py`).
+text, and the leader appends it if the turn is cancelled (`protocols/actors/turn_steps.py`).
 """
 
 from collections.abc import Callable, Iterable

@@ -2,7 +2,6 @@
 
 from protocols.machine import Now
 from protocols.tasks import messages
-from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import (
     KEEPERS_LIMIT,
@@ -32,7 +31,6 @@ class LookupHandlers:
     def __init__(
         self,
         context: LeaderContext,
-        actor_calls: ActorCalls,
         loader: Loader,
         pager: Pager,
         queries: Queries,
@@ -45,7 +43,7 @@ class LookupHandlers:
     ) -> None:
         self._store = context.store
         self._partitions = context.partitions
-        self._actor_calls = actor_calls
+        self._stand_ins = context.hooks.stand_ins
         self._built_in = context.hooks.skills
         self._loader = loader
         self._pager = pager
@@ -138,7 +136,7 @@ class LookupHandlers:
                 self._answers.answer(link, message, now)
             case messages.MessageGiven() if task.envelope.stands_for:
                 shared = task.envelope.stands_for
-                if self._actor_calls.has_arrived(task):
+                if all(each.has_arrived(task) for each in self._stand_ins):
                     self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
                 else:
                     self._outbox.send(link, Redirect(message.request, messages.PENDING))

@@ -20,7 +20,6 @@ task then falls back to another bidder if it can, and otherwise fails without a 
 """
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Protocol
 from zlib import crc32
 
 import msgspec
@@ -78,7 +77,6 @@ from protocols.tasks.messages import (
     MoveJobs,
     Outcome,
     Parked,
-    PartialAnswer,
     Progress,
     Rejected,
     Results,
@@ -139,27 +137,9 @@ GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
 
 
-class ActorMemory(Protocol):
-    """The interface through which attempts at actors' turns read and change the actor's memory.
-
-    `actors/turn_steps.py` implements it.
-    """
-
-    def snapshot(self, task: Task) -> bytes:
-        """Return a copy of the actor's memory, with which an attempt may defer steps, or b""."""
-
-    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
-        """Apply and record the memory steps sent with an outcome. Return an error text, or ""."""
-
-    def note_partial(self, task: Task, partial: PartialAnswer) -> None:
-        """Store a turn's partial answer, which is added to the memory if the turn is cancelled."""
-
-
 class Attempts:
     """Sends a leader's attempts to workers, and handles their results, heartbeats and loss."""
 
-    actor_memory: ActorMemory
-    """An upcall: actors in turn stop attempts."""
     allowance: Callable[[Task], Amounts | None]
     """An upcall to the budgets: how much a task's current attempt may spend."""
     charge_late: Callable[[Task, Attempt, Amounts, Amounts, bool], None]
@@ -270,7 +250,9 @@ class Attempts:
             self._exclusion.begun(task, attempt)
             keys.append(JobKey(task.id, number))
             job_size = max(task.size, len(task.input)) + JOB_BYTES + len(task.envelope.tracestate)
-            memory = b"" if task.envelope.bounds is None else self.actor_memory.snapshot(task)
+            memory = b""
+            for memories in () if task.envelope.bounds is None else self._hooks.memories:
+                memory = memory or memories.snapshot(task)
             job_size += len(memory) + len(task.envelope.sensitive)
             if number > 1:
                 job_size += self._begin_again(task, now)
@@ -621,7 +603,8 @@ class Attempts:
         if report is not None and task.turn.holds_key and is_last and attempt.status == "cancelled":
             self._workflows.store_parts(task, report, now, is_whole=False)
             if report.partial is not None:
-                self.actor_memory.note_partial(task, report.partial)
+                for memories in self._hooks.memories:
+                    memories.note_partial(task, report.partial)
                 self._outcomes.warn(task, report.warnings, now)
 
     def _stopped(self, task: Task, attempt: Attempt | None) -> None:
@@ -737,10 +720,14 @@ class Attempts:
             self._outcomes.behind(task, outcome, now)
             return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
-        if deferred and (failure := self.actor_memory.commit_deferred(task, deferred, now)):
-            outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
+        for memories in self._hooks.memories if deferred else ():
+            if failure := memories.commit_deferred(task, deferred, now):
+                outcome = Outcome(
+                    task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure
+                )
         if outcome.workflow is not None and outcome.workflow.partial is not None:
-            self.actor_memory.note_partial(task, outcome.workflow.partial)
+            for memories in self._hooks.memories:
+                memories.note_partial(task, outcome.workflow.partial)
         if outcome.error_message and task.steps is not None:
             message = redacted(outcome.error_message, task, self._store.tasks, self._catalogue)
             outcome = msgspec.structs.replace(outcome, error_message=message)

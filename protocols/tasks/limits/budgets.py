@@ -47,7 +47,6 @@ from msgspec.structs import replace
 from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, PEOPLE, USD
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls
 from protocols.tasks.bounds import (
     CALLS,
     HOLDS_LIMIT,
@@ -134,6 +133,11 @@ YES = msgspec.Raw(encode("yes"))
 REJOINING_NS = 5 * SECOND_NS
 """A redrive resumes a turn before its caller, whose budget it may raise within this time."""
 
+OUT_OF_REACH = (
+    "the run that paid for this turn no longer waits for it, and its budget cannot be charged any "
+    "more; redrive that run, or this turn with `mesh redrive --raise-budget`"
+)
+
 
 class _Want(msgspec.Struct, eq=False):
     """A reservation that a task needs to start an attempt, or that a running attempt requests.
@@ -183,7 +187,6 @@ class Budgets:
         subtotals: Subtotals,
         attempts: Attempts,
         submissions: Submissions,
-        actor_calls: ActorCalls,
         local: LocalStore,
         ledger: Ledger,
         shared: SharedBudgets,
@@ -199,7 +202,7 @@ class Budgets:
         self._subtotals = subtotals
         self._attempts = attempts
         self._submissions = submissions
-        self._actor_calls = actor_calls
+        self._turn_payments = context.hooks.turn_payments
         self._wants: dict[object, _Want] = {}
         """The pending reservations, by task or by the key of their request."""
         self._waiting: dict[str, deque[_Want]] = {}
@@ -391,7 +394,8 @@ class Budgets:
         """Return budgets as other partitions draw from them, or None if it is too early."""
         for budget, payer in budgets:
             if self._must_ask(budget, payer):
-                self._actor_calls.ask_for_registers(payer)
+                for payments in self._turn_payments:
+                    payments.ask_for_registers(payer)
                 return None
         # A register needs a partition.
         if not all(each.principal or self._local.replicate(payer) for each, payer in budgets):
@@ -672,7 +676,8 @@ class Budgets:
     def _refuse(self, want: _Want, text: str, now: Now) -> None:
         self._drop(want)
         if want.task.envelope.stands_for:
-            self._actor_calls.deny(want.task, text)
+            for payments in self._turn_payments:
+                payments.deny(want.task, text)
         elif want.request is None and want.task.ending is not None:
             self._attempts.skip_undo(want.task, now, f"because {text}")
         elif want.request is None:
@@ -722,7 +727,8 @@ class Budgets:
             self._gate.note_turn(turn, denied=None)
             self._refuse(want, denied[1], now)
             return ""
-        self._actor_calls.reserve(turn, total)
+        for payments in self._turn_payments:
+            payments.reserve(turn, total)
         want.task.waits_for = "the budget of the run that called its actor"
         self._gate.backlog.set_aside(want.task)
         return turn.id
@@ -816,7 +822,8 @@ class Budgets:
         """Answer those who wait for a turn's registers, and release what it does not need."""
         is_open = turn.state in UNFINISHED
         if is_open and turn.turn.shared and turn.id not in self._waiting:
-            self._actor_calls.give_back(turn)
+            for payments in self._turn_payments:
+                payments.give_back(turn)
         if turn.turn.shared is not None or not is_open:
             for request in self._sharing.pop(turn, {}).values():
                 if request.is_live and turn.state != LEFT:

@@ -1,10 +1,10 @@
 """Decides when a task may pass the gate into its queue. See docs/design/tasks.md#the-gate.
 
 The checks run in this order: the task's start time has come, it passes the checks of the features
-(`hooks.py`), it holds its actor's key, it is not part of a loop, no equal task has or is computing
-its result, it has a permit under its concurrency limit, it fits into its budgets, and it has a turn
-under its rate limit. A task that has to wait is touched when the wait may be over, and then goes
-through all checks again.
+(`hooks.py`), it is not part of a loop, no equal task has or is computing its result, it has a
+permit under its concurrency limit, it fits into its budgets, and it has a turn under its rate
+limit. A task that has to wait is touched when the wait may be over, and then goes through all
+checks again.
 
 Loop detection, which limits the number of identical calls in a run, is off unless a skill or a call
 sets `repeats=`. Programs that poll, or that sample one prompt many times, must keep working.
@@ -18,8 +18,6 @@ from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.sources import handed_by
-from protocols.tasks.actors.calls import ActorCalls
-from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.causes import TOO_MANY_HOPS, owner_in
 from protocols.tasks.commands import SwapRegister
@@ -79,8 +77,6 @@ class Gatekeeper(TimedPart):
         subtotals: Subtotals,
         cache: Cache,
         versions: Versions,
-        mailboxes: Mailboxes,
-        actor_calls: ActorCalls,
         deliveries: DeliveryUpdates,
         permits: Permits,
         kept_calls: KeptCalls,
@@ -97,8 +93,6 @@ class Gatekeeper(TimedPart):
         self._extras = extras
         self._cache = cache
         self._versions = versions
-        self._mailboxes = mailboxes
-        self._actor_calls = actor_calls
         self._deliveries = deliveries
         self._permits = permits
         self._kept_calls = kept_calls
@@ -242,10 +236,6 @@ class Gatekeeper(TimedPart):
             self._permits.look(task)
             if task.state == ACCEPTED:
                 self._yield_to_holders(task)
-        if bounds.turn is not None or bounds.chain:
-            self._actor_calls.look(task, now)
-            if not task.envelope.stands_for:
-                self._mailboxes.look(task, now)
         for bound, look in self._hooks.observers:
             if getattr(bounds, bound):
                 look(task, now)
@@ -295,7 +285,8 @@ class Gatekeeper(TimedPart):
                 return False
             self._note_digest(task)
             if not bounds.run or self._is_no_loop(task, now):
-                self._actor_calls.forward(task, now)
+                for stand_ins in self._hooks.stand_ins:
+                    stand_ins.forward(task, now)
             return False
         if not (task.attempts or task.turn.has_arrived) and now.wall_ns < bounds.not_before_wall_ns:
             task.waits_for = "its time"
@@ -310,8 +301,9 @@ class Gatekeeper(TimedPart):
             self._outcomes.end(task, DEAD, TOO_MANY_HOPS, bounds.chain_fault, now, None)
             self._pools.touch(pool_of(task))
             return False
-        if bounds.turn is not None and not self._mailboxes.admits(task, now):
-            return False
+        for bound, admits in self._hooks.late_checks:
+            if getattr(bounds, bound) and not admits(task, now):
+                return False
         if self._gate.lingering.delays_undo_steps(task):
             return False
         self._note_digest(task)

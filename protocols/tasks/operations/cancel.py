@@ -18,7 +18,6 @@ import msgspec
 from protocols.errors import Malformed
 from protocols.identity import Keyring, text_id
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.commands import CancelTasks
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -87,7 +86,6 @@ class Cancels:
         attempts: Attempts,
         stopping: Stopping,
         local: LocalStore,
-        mailboxes: Mailboxes,
         queries: Queries,
         gate: Gate,
     ) -> None:
@@ -95,7 +93,7 @@ class Cancels:
         self._attempts = attempts
         self._stopping = stopping
         self._local = local
-        self._mailboxes = mailboxes
+        self._stand_ins = context.hooks.stand_ins
         self._queries = queries
         self._gate = gate
         self._outbox = context.outbox
@@ -118,7 +116,8 @@ class Cancels:
         if task.state not in UNFINISHED:
             self._stopping.stop_below(task.id, "its parent was cancelled")
         elif gives_up and task.turn.steered:
-            self._mailboxes.abandon(task, reason, now)
+            for stand_ins in self._stand_ins:
+                stand_ins.abandon(task, reason, now)
         else:
             self._attempts.stop(
                 task, CANCELLED, "Cancelled", reason, now, by=by, signature=signature

@@ -41,7 +41,6 @@ from mesh.definitions.quantities import size_text
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.sources import handed_by
-from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import keyed_id
@@ -67,7 +66,6 @@ from protocols.tasks.messages import (
     NIL,
     NOTE,
     OPEN,
-    PEEK,
     PENDING,
     REST,
     SHARED,
@@ -139,7 +137,6 @@ class StepRequests(Part):
         claims: KeyClaims,
         local: LocalStore,
         gatekeeper: Gatekeeper,
-        turn_steps: TurnSteps,
         fork_groups: ForkGroups,
         worker_versions: WorkerVersions,
         readoption: Readoption,
@@ -158,7 +155,6 @@ class StepRequests(Part):
         self._claims = claims
         self._local = local
         self._gatekeeper = gatekeeper
-        self._turn_steps = turn_steps
         self._fork_groups = fork_groups
         self._worker_versions = worker_versions
         self._outbox = context.outbox
@@ -197,8 +193,8 @@ class StepRequests(Part):
             if len(message.steps) == 1 and message.steps[0].kind == WARN:
                 self._warn(task, link, message, now)
                 return
-            if len(message.steps) == 1 and message.steps[0].kind == PEEK:
-                told = (self._turn_steps.peek(task, message.steps[0], now),)
+            if len(message.steps) == 1 and message.steps[0].kind in self._hooks.reads:
+                told = (self._hooks.reads[message.steps[0].kind](task, message.steps[0], now),)
                 answer = StepsTold(task.id, message.attempt, message.number, told)
                 self._outbox.send_about(task, link, answer)
                 return
@@ -621,9 +617,9 @@ class StepRequests(Part):
                     kept = msgspec.structs.replace(kept, annotation=stored)
                 steps.put(kept)
                 recorded.append(kept)
-            elif step.kind in TURN_KINDS:
+            elif step.kind in self._hooks.steps:
                 operations = body if isinstance(body, tuple) else ()
-                recorded.append(self._turn_steps.carry_out(task, step, operations, now))
+                recorded.append(self._hooks.steps[step.kind](task, step, operations, now))
                 steps.put(recorded[-1])
             elif step.kind == CLOSE:
                 self._open_steps.close_mailbox(task, step, now)

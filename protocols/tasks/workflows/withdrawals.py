@@ -11,7 +11,7 @@ Invariants:
     no-message-swallowed: a message that a withdrawn step received is available to another step.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -40,10 +40,8 @@ class Withdrawals:
         open_steps: OpenSteps,
         stopping: Stopping,
         fork_groups: ForkGroups,
-        wind_down_turn: Callable[[Task, Task, str], bool],
     ) -> None:
-        """`wind_down_turn` is `ActorCalls.wind_down`."""
-        self._wind_down_turn = wind_down_turn
+        self._stand_ins = context.hooks.stand_ins
         self._store = context.store
         self._attempts = attempts
         self._open_steps = open_steps
@@ -142,7 +140,7 @@ class Withdrawals:
                 given_up.append(step)
             elif child.state in UNFINISHED:
                 why, frees_key = WHY[ending.state], bool(child.key)
-                if not self._wind_down_turn(task, child, why):
+                if not any(each.wind_down(task, child, why) for each in self._stand_ins):
                     self._attempts.stop(
                         child, CANCELLED, "Cancelled", why, now, is_unasked=frees_key
                     )

@@ -8,7 +8,7 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.actors.channels import OUTGOING
+from protocols.tasks.channels import OUTGOING
 from protocols.tasks.rows.actor_rows import ACTORS, EXPIRIES, MAILBOXES, MEMORIES
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.owners import OWNERS

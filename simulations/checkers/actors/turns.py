@@ -14,8 +14,8 @@ import re
 
 import msgspec
 
+from protocols.actors import mailboxes
 from protocols.chains.waits import POSTER
-from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import Settled, TasksSettled
 from protocols.tasks.state.task import CANCELLED, DONE, EXPIRED, FAILED
 from simulations.world.actor_facts import BUSY, DEADLOCK, INTERRUPTED, ActorCall

@@ -6,7 +6,7 @@ from mesh import Agent, Context, TaskFailed
 from mesh.core.settings import CoreSettings
 from mesh.definitions.limits import DEFERRED_STEPS
 from mesh.testing import LocalMesh
-from protocols.tasks.actors import calls, mailboxes, memory
+from protocols.actors import calls, mailboxes, memory
 from protocols.tasks.expiry import discarded
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows.rows import PartitionRows

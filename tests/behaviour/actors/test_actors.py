@@ -10,7 +10,7 @@ import pytest
 from mesh import Agent, Context, NoRetry, Refused, Sensitive, TaskFailed, Unanswered
 from mesh.telemetry.step_titles import title_of
 from mesh.testing import replay
-from protocols.tasks.actors.calls import ActorCalls
+from protocols.actors.calls import ActorCalls
 from tests.behaviour.actors.desk import ending, said, waiting_turn
 from tests.support.local_mesh.workflow_rig import (
     DAY_S,

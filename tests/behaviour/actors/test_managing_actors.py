@@ -5,7 +5,7 @@ import pytest
 from mesh.client import Refused
 from mesh.runtime.local_server.data import actors as service
 from mesh.testing import LocalMesh
-from protocols.tasks.actors import administration
+from protocols.actors import administration
 from tests.support.web.conversations import agent, chat, greet, sign_in, store
 
 

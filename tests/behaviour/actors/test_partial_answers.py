@@ -10,7 +10,7 @@ from mesh import Context, NoRetry, Restart, Sensitive
 from mesh.agent import current_context
 from mesh.client import Refused
 from mesh.definitions.limits import PARTIAL_TEXT_BYTES
-from protocols.tasks.actors.administration import ITEM_BYTES, PAGE_ITEMS
+from protocols.actors.administration import ITEM_BYTES, PAGE_ITEMS
 from tests.behaviour.actors.desk import waiting_turn
 from tests.support.local_mesh.workflow_rig import answer, ended, local_mesh, restart_all
 from tests.support.tasks.earlier_runs import runs_begin_in

@@ -11,6 +11,7 @@ import pytest
 from mesh import Agent, Context, Refused
 from mesh.core import image
 from mesh.core.settings import CoreSettings
+from protocols.actors.calls import ActorCalls
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.messages import Delta, Push
@@ -29,7 +30,6 @@ from protocols.errors import Refused as RefusedRequest
 from protocols.machine import SECOND_NS
 from protocols.reactions import reactions, share
 from protocols.reactions.reactions import Reactions
-from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.rows import chain_rows as rows
 from simulations.executor import executor

@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.testing import LocalMesh
-from protocols.tasks.actors.calls import CALLERS_LIMIT
+from protocols.actors.calls import CALLERS_LIMIT
 
 
 @pytest.fixture

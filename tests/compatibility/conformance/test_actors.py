@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from protocols.tasks.actors.calls import (
+from protocols.actors.memory import Entry
+from protocols.actors.messages import (
     Cancel,
     Charge,
     Charged,
@@ -14,7 +15,6 @@ from protocols.tasks.actors.calls import (
     Reserve,
     Start,
 )
-from protocols.tasks.actors.memory import Entry
 from protocols.tasks.bounds import Address, Turn, TurnState
 from protocols.tasks.events import Settled
 from protocols.tasks.ids import Ids

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
+from protocols.actors.administration import DeleteActor, ListActors, Preview, ShowActor
 from protocols.queues.messages import FindWork, ListWork, Offer, ReportWork, TakeWork, lot_of
-from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
 from protocols.tasks.handlers.backlog_counts import BacklogCounted, CountBacklog, SkillCount
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest, WorkReady
 from protocols.wire import encode

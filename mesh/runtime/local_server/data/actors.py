@@ -13,7 +13,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.views.core_views import seconds
 from mesh.runtime.local_server.views.step_masks import decoded
-from protocols.tasks.actors.administration import (
+from protocols.actors.administration import (
     PAGE_ACTORS,
     PAGE_ITEMS,
     ActorDeleted,

@@ -21,7 +21,7 @@ from mesh.client import Refused
 from mesh.runtime.backups.source import SPOOLS_LIMIT
 from mesh.telemetry.health_metrics import of_backups
 from protocols.backups import PIECE_BYTES
-from protocols.tasks.actors.channels import INCOMING, OUTGOING
+from protocols.tasks.channels import INCOMING, OUTGOING
 from tests.support.processes.rig import AGENTS, LocalMesh, local_mesh, until
 from tests.support.storage.backup_files import new_key
 from tests.system.processes.storage.object_store import MINIO, minio

@@ -2,9 +2,9 @@
 
 import pytest
 
+from protocols.actors.administration import ActorPage, ListActors, ShowActor
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.tasks.actors.administration import ActorPage, ListActors, ShowActor
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest

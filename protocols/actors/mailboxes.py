@@ -35,12 +35,14 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from protocols.actors.expiry import ActorExpiry
+from protocols.actors.memory import Memory
+from protocols.actors.messages import Awaited
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.actors.expiry import ActorExpiry
-from protocols.tasks.actors.memory import Memory
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.causes import chains_in
+from protocols.tasks.channels import Channels
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -85,9 +87,6 @@ JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 class Mailboxes(Part):
     """Queues the calls (turns) of each actor at one leader, and gives its key to one at a time."""
 
-    report_wait: Callable[[Task, tuple[Address, ...]], None]
-    """An upcall to `ActorCalls`, which tells a turn that its caller may be deadlocked."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -96,6 +95,7 @@ class Mailboxes(Part):
         versions: Versions,
         outcomes: Outcomes,
         attempts: Attempts,
+        channels: Channels,
         expiry: ActorExpiry,
         end_open_step: Callable[[Task, StepSnapshot, Now], None],
     ) -> None:
@@ -106,6 +106,7 @@ class Mailboxes(Part):
         self._versions = versions
         self._outcomes = outcomes
         self._attempts = attempts
+        self._channels = channels
         self._expiry = expiry
         self._end_open_step = end_open_step
         self._catalogue = context.catalogue
@@ -253,7 +254,9 @@ class Mailboxes(Part):
             if not (until or calls or None in loaded):
                 return
             for call in calls if until else ():
-                self.report_wait(call, chain_below(task))
+                if call.turn.is_forwarded:  # Its turn then checks for a deadlock.
+                    report = Awaited(call.envelope.stands_for, call.id, chain_below(task))
+                    self._channels.post(call.partition, report.task, report)
             until = now.wall_ns + DEADLOCK_NS
             self._gate.note_turn(task, until_wall_ns=until)
         self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
@@ -504,6 +507,7 @@ class Mailboxes(Part):
                     self._gate.touch(task)
 
     def work_lists(self) -> WorkLists:
+        """Return the timers of the turns that wait."""
         return (self._timers,)
 
     def deadline(self) -> int:

@@ -5,12 +5,12 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from protocols.actors import calls
+from protocols.actors.administration import DeleteActor
+from protocols.actors.memory import ITEMS_LIMIT, SCANS_LIMIT
 from protocols.machine import SECOND_NS
-from protocols.tasks.actors import calls
-from protocols.tasks.actors.administration import DeleteActor
-from protocols.tasks.actors.channels import Channels
-from protocols.tasks.actors.memory import ITEMS_LIMIT, SCANS_LIMIT
 from protocols.tasks.bounds import Address, Bounds, Turn
+from protocols.tasks.channels import Channels
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.messages import (

@@ -8,10 +8,10 @@ from typing import Annotated, Literal
 import msgspec
 
 from mesh.definitions.limits import SENSITIVE_PREFIX
+from protocols.actors.expiry import ActorExpiry
+from protocols.actors.memory import Entry, Memory
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.actors.expiry import ActorExpiry
-from protocols.tasks.actors.memory import Entry, Memory
 from protocols.tasks.bounds import Address
 from protocols.tasks.messages import KeyField
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable

@@ -13,10 +13,10 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
+from protocols.actors.mailboxes import Mailboxes, acquired, turn_in
+from protocols.actors.memory import INVALID, READS, Memory
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
-from protocols.tasks.actors.memory import INVALID, READS, Memory
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.messages import (
     ACQUIRE,

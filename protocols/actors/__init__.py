@@ -4,8 +4,8 @@ mailboxes.py    which turn holds an actor's key
 memory.py       reading and changing an actor's memory
 turn_steps.py   the steps that only turns have
 calls.py        calls from handlers, which usually live in another partition
-channels.py     the durable channels between partitions that carry these calls
+messages.py     what such a call and its turn tell each other, over the engine's channels
 expiry.py       expiring idle actors
 
-Turns get their ids in `lifecycle/addressing.py`, and `rows/actor_rows.py` stores actors.
+Turns get their ids in `tasks/lifecycle/addressing.py`, and `tasks/rows/actor_rows.py` has the rows.
 """

@@ -1,8 +1,8 @@
 """Calls from handlers to actors.
 
 A child lives in its caller's partition, and a turn in its actor's. So the caller gets a *stand-in*:
-a child that never runs, and ends as the turn does. The two exchange these messages over the durable
-channels between their partitions, so both can be paged out while they wait.
+a child that never runs, and ends as the turn does. The two exchange these messages (`messages.py`)
+over the durable channels between their partitions, so both can be paged out while they wait.
 
     stand-in -> turn    Start, Check, Cancel, Awaited, Granted, Denied, Charged, Shared
     turn -> stand-in    Reserve, Charge, Share, Release, Drawn, Ended, EndedAlone
@@ -12,51 +12,43 @@ after its stand-in has ended, for example after a redrive, sends `Charge` instea
 chain it also sends `EndedAlone`, because the chain takes a turn's cost and failure from its
 stand-in.
 
-The messages mean the following:
-
-- `Start`: Accept this turn unless it exists, and report its end.
-- `Check`: The stand-in still waits. It says so at long intervals, because `mesh recover` can lose
-  acknowledged messages. The call of a lost turn fails as `LostTrack`.
-- `Cancel`: The caller has stopped waiting. The turn is cancelled unless it has an idempotency key,
-  or steering calls still wait for it.
-- `Awaited`: A caller that holds up an actor has waited for a minute for a turn that it submitted or
-  joined by key, and may be deadlocked.
-- `Reserve`, `Granted`, `Denied`: The turn needs more of the budget of its caller's run, and the
-  stand-in has reserved it or cannot.
-- `Charge`, `Charged`: The same for a turn that outlives its stand-in. What it reserves counts as
-  spent at once. If the caller is itself paid for through another turn, this is refused, and needs
-  `mesh redrive --raise-budget`.
-- `Share`, `Shared`: The turn has voters or posts a chain, and these are the registers of the run's
-  budgets, from which those draw. From then on, the totals of the other messages leave them out.
-- `Release`: Such a turn has settled a reservation, which would otherwise keep its voters waiting.
-- `Drawn`: What its voters and chains have spent. That is for the run's bill, and precedes its end.
-- `Ended`: The outcome, the version that gave it, and what the turn has spent. If a stand-in ends
-  without this message, what it had reserved counts as spent.
-- `EndedAlone`: A turn of a posted chain was redriven without its caller, and has ended again. The
-  ended stand-in is charged with what the turn has spent, and is no longer listed as failed if the
-  turn has succeeded. After a success, the stand-ins that had joined the turn by its key or by
-  steering get this message too, and pay nothing.
-
 A stand-in does not expire by itself, because its turn may have succeeded. The turn has the deadline
 of the call that started it. `ctx.submit` does not pass on the keys that its caller holds.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.extra_costs import Extras
+from protocols.actors.mailboxes import AGAIN_NS, Mailboxes
+from protocols.actors.messages import (
+    About,
+    Awaited,
+    Cancel,
+    Charge,
+    Charged,
+    Check,
+    Denied,
+    Drawn,
+    Ended,
+    EndedAlone,
+    Granted,
+    Release,
+    Reserve,
+    Share,
+    Shared,
+    Start,
+)
 from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
-from protocols.tasks.actors.channels import Channels
-from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import (
     CALLS,
     NO_DRAWS,
     NOTHING,
-    Address,
     Amounts,
     Bounds,
     Budget,
@@ -65,14 +57,15 @@ from protocols.tasks.bounds import (
     only,
 )
 from protocols.tasks.causes import chains_in
+from protocols.tasks.channels import Channels
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.lifecycle.addressing import is_turn
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
 from protocols.tasks.lifecycle.private_keys import foreign_key, user_of
 from protocols.tasks.lifecycle.submission import Submissions, key_conflict
-from protocols.tasks.messages import KeyField, TaskId
+from protocols.tasks.limits.budgets import OUT_OF_REACH
+from protocols.tasks.messages import ChannelBatch
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.placement.gate import Gate
@@ -86,7 +79,6 @@ from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DONE, FAILED, FINISHED, UNFINISHED, WAITING, Task
-from protocols.wire import CountField, NameField, TextField
 
 CALLERS_LIMIT = 1024
 """How many handlers can wait for one turn, which they share by its idempotency key."""
@@ -96,148 +88,6 @@ LOST = (
     "its actor's partition no longer has the turn, as after `mesh recover`; it may have run, so "
     "look at the actor before you call it again"
 )
-OUT_OF_REACH = (
-    "the run that paid for this turn no longer waits for it, and its budget cannot be charged any "
-    "more; redrive that run, or this turn with `mesh redrive --raise-budget`"
-)
-
-
-class _About(msgspec.Struct, frozen=True, array_like=True):
-    """A message for a task, from the task at the other end of its call."""
-
-    task: TaskId
-    sender: TaskId
-
-
-class Start(_About, frozen=True, tag="start"):
-    """Asks an actor's partition to accept this turn unless it exists, and to report its end."""
-
-    envelope: Envelope
-    input: msgspec.Raw
-    key: KeyField
-    weight_us: CountField
-    accepted_by: bytes
-
-
-class Check(_About, frozen=True, tag="check"):
-    """Tells a turn's partition that the caller still waits for the turn's outcome.
-
-    A recovery may have lost the turn, or the report of its end.
-    """
-
-
-class Cancel(_About, frozen=True, tag="cancel"):
-    """Asks a turn's partition to cancel the turn, because its caller no longer wants it.
-
-    With `awaits_end`, the caller has undo steps and still needs to know the turn's outcome.
-    """
-
-    why: TextField
-    awaits_end: bool = False
-
-
-class Awaited(_About, frozen=True, tag="awaited"):
-    """Warns a queued turn of a possible deadlock with a caller that has long waited for it.
-
-    The caller has submitted the turn one-way, and holds the keys of the actors in `chain`.
-    """
-
-    chain: tuple[Address, ...]
-
-
-class Reserve(_About, frozen=True, tag="reserve"):
-    """An actor's turn asks its caller's stand-in for a reservation in the caller's budgets.
-
-    `total` is the whole reservation that the turn needs, including what it was granted before.
-    """
-
-    total: Amounts
-
-
-class Granted(_About, frozen=True, tag="granted"):
-    """Tells an actor's turn that `total` is reserved for it in its caller's budgets.
-
-    This answers `Reserve`. `ceiling` is the most that the turn may spend without a reservation.
-    """
-
-    total: Amounts
-    ceiling: Amounts
-
-
-class Denied(_About, frozen=True, tag="denied"):
-    """The answer to `Reserve` if `total` does not fit into the caller's budgets."""
-
-    total: Amounts
-    why: TextField
-
-
-class Charge(_About, frozen=True, tag="charge"):
-    """An actor's turn asks to charge `total` to its caller's budgets at once, as if it were spent.
-
-    It is sent in place of `Reserve` once the caller's stand-in has ended and can hold no
-    reservation.
-    """
-
-    total: Amounts
-
-
-class Charged(_About, frozen=True, tag="charged"):
-    """Tells an actor's turn that its caller's budgets were charged with `total`, which it may use.
-
-    This answers `Charge`. If `refusal` is set, the turn may not use the amount.
-    """
-
-    total: Amounts
-    refusal: TextField
-
-
-class Share(_About, frozen=True, tag="share"):
-    """A turn asks for its caller's shared budget registers, and repeats that until answered."""
-
-
-class Shared(_About, frozen=True, tag="shared"):
-    """The answer to `Share`: the budgets from which the turn's voters and posted chains draw."""
-
-    budgets: tuple[Budget, ...]
-
-
-class Release(_About, frozen=True, tag="release"):
-    """An actor's turn gives back to its caller's budgets what it has reserved beyond `total`.
-
-    It also reports how much it has `spent` so far.
-    """
-
-    total: Amounts
-    spent: Amounts
-    unbilled: Amounts
-
-
-class Drawn(_About, frozen=True, tag="drawn"):
-    """Tells a turn's caller what the turn's voters and posted chains have spent in all.
-
-    They have drawn that from the registers of the caller's budgets.
-    """
-
-    totals: Draws
-
-
-class Ended(_About, frozen=True, tag="ended"):
-    """Tells a stand-in its turn's outcome, the skill's version that gave it, and the total cost."""
-
-    end: Settled
-    spent: Amounts = NOTHING
-    version: NameField = ""
-    unbilled: Amounts = NOTHING
-    extras: Extras | None = None
-
-
-class EndedAlone(_About, frozen=True, tag="ended-alone"):
-    """The turn was redriven without its caller, and has ended again. This caller pays `spent`."""
-
-    spent: Amounts
-    is_done: bool
-    unbilled: Amounts = NOTHING
-    extras: Extras | None = None
 
 
 _decoder = msgspec.msgpack.Decoder(
@@ -249,7 +99,7 @@ _decoder = msgspec.msgpack.Decoder(
 class CallBudgets(Protocol):
     """The budget operations that charge a caller's run for the actors' turns that it calls.
 
-    `limits/budgets.py` implements them.
+    `tasks/limits/budgets.py` implements them.
     """
 
     def used_by(self, task: Task) -> Amounts:
@@ -292,11 +142,6 @@ class CallBudgets(Protocol):
 class ActorCalls:
     """Handles handlers' calls to actors at one leader, both for stand-ins and for their turns."""
 
-    budgets: CallBudgets
-    """An upcall: the budgets in turn use these calls to reach the run that pays."""
-    bill_extras: Callable[[Task, int, Extras | None, Now], None]
-    """An upcall too. A turn's extras count as those of its stand-in's attempt 0."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -307,7 +152,12 @@ class ActorCalls:
         submissions: Submissions,
         channels: Channels,
         mailboxes: Mailboxes,
+        budgets: CallBudgets,
+        bill_extras: Callable[[Task, int, Extras | None, Now], None],
     ) -> None:
+        """`bill_extras` gets a turn's extras as those of its stand-in's attempt 0."""
+        self._budgets = budgets
+        self._bill_extras = bill_extras
         self._store = context.store
         self._partitions = context.partitions
         self._pools = pools
@@ -321,7 +171,7 @@ class ActorCalls:
 
     def forward(self, task: Task, now: Now) -> None:
         """Send `Start` for a stand-in's turn if needed, and reserve the budget that it asks for."""
-        turn_id, budgets = task.envelope.stands_for, self.budgets
+        turn_id, budgets = task.envelope.stands_for, self._budgets
         if not task.turn.is_forwarded:
             start = Start(
                 turn_id, task.id, _envelope_of_turn(task, self._store), task.input, task.key,
@@ -352,15 +202,9 @@ class ActorCalls:
             stand_in.partition, stand_in.envelope.stands_for, stand_in.turn.ticket
         )
 
-    def report_wait(self, stand_in: Task, chain: tuple[Address, ...]) -> None:
-        """Send `Awaited` to the actor's turn behind a stand-in, so that it checks for a deadlock.
-
-        `chain` has the actors whose keys the waiting caller holds.
-        """
-        if stand_in.turn.is_forwarded:
-            self._post(
-                stand_in.partition, Awaited(stand_in.envelope.stands_for, stand_in.id, chain)
-            )
+    def abandon(self, turn: Task, why: str, now: Now) -> None:
+        """Cancel a turn whose caller has left, as soon as no call merged into it is waiting."""
+        self._mailboxes.abandon(turn, why, now)
 
     def wind_down(self, caller: Task, child: Task, why: str) -> bool:
         """Ask to cancel the actor's turn behind the stand-in `child`, as its caller is stopping.
@@ -397,7 +241,7 @@ class ActorCalls:
         The message also reports the tokens and dollars that the turn has spent.
         """
         state, has = turn.turn, turn.account
-        total = tuple(map(min, state.granted, self.budgets.used_by(turn)))
+        total = tuple(map(min, state.granted, self._budgets.used_by(turn)))
         is_answered = state.wanted == state.granted and state.payer in state.callers
         spent = cost_in(has.used_directly)
         if is_answered and (cost_in(total), spent) != (cost_in(state.granted), state.settled):
@@ -413,6 +257,17 @@ class ActorCalls:
         self._gate.touch(stand_in)
 
     def look(self, task: Task, now: Now) -> None:
+        """Follow a change of a turn or a stand-in, with messages and in the actor's mailbox."""
+        self._send_due(task, now)
+        if not task.envelope.stands_for:
+            self._mailboxes.look(task, now)
+
+    def look_below_turn(self, task: Task, now: Now) -> None:
+        """Follow a change of a task whose callers hold actors' keys, unless `look` does."""
+        if task.bounds.turn is None:
+            self.look(task, now)
+
+    def _send_due(self, task: Task, now: Now) -> None:
         """Send the messages that are due between a stand-in and its turn after a change.
 
         A waiting stand-in sends a periodic `Check`, and one that has ended first cancels its turn.
@@ -433,7 +288,7 @@ class ActorCalls:
         """Tell as many callers as one step can, because each gets a copy of the result."""
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
-        used, payer = self.budgets.used_by(turn), turn.turn.payer
+        used, payer = self._budgets.used_by(turn), turn.turn.payer
         has = turn.account
         unbilled, extras = has.unbilled_directly, has.extras and has.extras.run
         if turn.turn.shared and (drawn := turn.turn.drawn) != NO_DRAWS:
@@ -478,8 +333,12 @@ class ActorCalls:
         self._gate.note_turn(stand_in, until_wall_ns=max(start, now.wall_ns) + pause)
         self._check_when_due(stand_in, now)
 
-    def _post(self, partition: int, message: _About) -> int:
+    def _post(self, partition: int, message: About) -> int:
         return self._channels.post(partition, message.task, message)
+
+    def received(self, link: bytes, batch: ChannelBatch, now: Now) -> None:
+        """Apply the new messages of a batch from another partition."""
+        self._channels.received(link, batch, partial(self.apply, link), now)
 
     def apply(self, link: bytes, partition: int, body: msgspec.Raw, now: Now) -> bool:
         """Apply a message from a channel. Return False if its task cannot be loaded yet."""
@@ -568,7 +427,7 @@ class ActorCalls:
         if stand_in is not None and stand_in.envelope.stands_for == message.sender:
             if stand_in.state in UNFINISHED:
                 return  # A redrive has resumed it, and its `Start` makes the turn ask again.
-            refusal = self.budgets.charge(stand_in, message.total)
+            refusal = self._budgets.charge(stand_in, message.total)
         self._post(partition, Charged(message.sender, message.task, message.total, refusal))
 
     def _ended_alone(self, stand_in: Task | None, message: EndedAlone, now: Now) -> bool:
@@ -580,8 +439,8 @@ class ActorCalls:
         partition, caller = stand_in.partition, stand_in.envelope.parent
         if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
             return False
-        self.budgets.charge_spent(stand_in, message.spent, message.unbilled)
-        self.bill_extras(stand_in, 0, message.extras, now)
+        self._budgets.charge_spent(stand_in, message.spent, message.unbilled)
+        self._bill_extras(stand_in, 0, message.extras, now)
         if message.is_done:
             self._partitions.change(partition).chains.clear_failure(stand_in)
         return True
@@ -598,14 +457,14 @@ class ActorCalls:
         if not self._partitions.page_in_ancestors(caller, partition, now, can_wait=True):
             return False
         if isinstance(message, Share):
-            if (budgets := self.budgets.registers_for(stand_in, now)) is not None:
+            if (budgets := self._budgets.registers_for(stand_in, now)) is not None:
                 self._post(partition, Shared(message.sender, message.task, budgets))
         elif isinstance(message, Drawn):
-            self.budgets.enter_drawn(stand_in, message.totals)
+            self._budgets.enter_drawn(stand_in, message.totals)
         elif stand_in.state in UNFINISHED and stand_in.turn.wanted == stand_in.turn.granted:
             total = tuple(map(min, message.total, stand_in.turn.granted))
             self._gate.note_turn(stand_in, wanted=total, granted=total)
-            self.budgets.release(stand_in, total, message.spent, message.unbilled)
+            self._budgets.release(stand_in, total, message.spent, message.unbilled)
         self._gate.write()
         return True
 
@@ -617,7 +476,7 @@ class ActorCalls:
             self._gate.note_turn(turn, granted=message.total)
         self._gate.touch(turn)
 
-    def _tell_turn(self, task: Task, message: _About, now: Now) -> None:
+    def _tell_turn(self, task: Task, message: About, now: Now) -> None:
         self._gate.touch(task)
         if isinstance(message, Granted):
             self._gate.note_turn(task, granted=message.total, ceiling=message.ceiling)
@@ -635,7 +494,7 @@ class ActorCalls:
                 why = f"its caller stopped waiting for it: {message.why}"
                 self._mailboxes.abandon(task, why, now)
 
-    def _tell_stand_in(self, task: Task, message: _About, now: Now) -> None:
+    def _tell_stand_in(self, task: Task, message: About, now: Now) -> None:
         if isinstance(message, Reserve):
             self._gate.note_turn(task, wanted=message.total)
             if task.state == WAITING:
@@ -645,8 +504,8 @@ class ActorCalls:
             if message.end.state != DONE and message.version and chains_in(task.envelope.cause):
                 self._gate.note_turn(task, has_turn=True)  # A refusal has no version.
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
-                self.budgets.settle_call(task, message.spent, message.unbilled)
-                self.bill_extras(task, 0, message.extras, now)
+                self._budgets.settle_call(task, message.spent, message.unbilled)
+                self._bill_extras(task, 0, message.extras, now)
             if message.version:  # Its schema says which parts of the result are sensitive.
                 self._versions.move(task, replace(task.envelope, version=message.version), now)
             self._outcomes.end_like(task, message.end, now)

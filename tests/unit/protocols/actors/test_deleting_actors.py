@@ -2,10 +2,10 @@
 
 import pytest
 
+from protocols.actors.administration import DeleteActor
 from protocols.machine import SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.storage.store import Change
-from protocols.tasks.actors.administration import DeleteActor
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.expiry.discarded import ROWS_PER_STEP
