@@ -62,8 +62,8 @@ from protocols.reactions.share import Share
 from protocols.tasks.bounds import UNBOUND, ReactionTerms
 from protocols.tasks.causes import chains_in, is_shared, seen_in, signature_of, with_seen
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.attempts import Attempts
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
 from protocols.tasks.placement.scheduler import pool_of

@@ -90,12 +90,12 @@ from protocols.tasks.bounds import (
 from protocols.tasks.causes import ENTRY, TOPIC, Link, caused, chains_in, decode_cause
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.events import JoinTimedOut
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.feeder import Feeder, Stranded
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS

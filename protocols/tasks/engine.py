@@ -10,11 +10,11 @@ from protocols.board_view import BoardView
 from protocols.identity import Keyring
 from protocols.tasks.channels import Channels
 from protocols.tasks.context import ClientContext, LeaderContext
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.budgets import Budgets

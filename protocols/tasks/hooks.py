@@ -14,13 +14,21 @@ from mesh.definitions.topic_format import TopicEvent
 from protocols.machine import Now
 from protocols.tasks.bounds import Amounts, ReactionTerms, SubscriptionTerms
 from protocols.tasks.events import Settled
-from protocols.tasks.messages import MessageGiven, Operations, PartialAnswer, Step, StepTold
+from protocols.tasks.messages import (
+    MessageGiven,
+    Operations,
+    Outcome,
+    PartialAnswer,
+    Step,
+    StepTold,
+)
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.request_table import RequestTable
 from protocols.tasks.skill_specs import KnownSkill
+from protocols.tasks.state.quote_holds import QuoteHold
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import Attempt, Task
 from protocols.wire import Message
 
 
@@ -101,6 +109,31 @@ class EntryObserver(Protocol):
 
     def note_writes(self, task: Task, writes: bytes) -> None:
         """Record the blackboard writes of a running attempt, in case the attempt is lost."""
+
+
+class Meter(Protocol):
+    """Keeps the accounts of what attempts and quote handlers spend.
+
+    This is all that the engine knows of money. Reserving before an attempt is a check, and settling
+    after it is an observer's work.
+    """
+
+    def allowance(self, task: Task) -> Amounts | None:
+        """Return the most that the current attempt at a task with a budget may spend, or None."""
+
+    def charge(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        """Take the costs in an outcome, which may be a repeated one, or come after a loss."""
+
+    def reopen(self, task: Task) -> None:
+        """Go on with the account of an attempt that was given up as lost, and is current again."""
+
+    def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
+        """Change the reservation of a quote handler."""
+
+    def settle_quotes(
+        self, task: Task, quotes: list[tuple[str, Amounts]], calls: dict[int, Amounts]
+    ) -> None:
+        """Charge a task for its quotes, and end their reservations."""
 
 
 class StandIns(Protocol):
@@ -186,6 +219,8 @@ class Hooks:
         """These run when a queued task is offered a slot. One that fails goes back to the gate."""
         self.observers: list[Observer] = []
         """These run before the checks, because ends decide whether waiting tasks can start."""
+        self.meters: list[Meter] = []
+        """These are called only for the tasks that have a budget, a cost or a lost attempt."""
         self.entry_observers: list[EntryObserver] = []
         """These get what workers report about the blackboard."""
         self.sources: list[DeliverySource] = []

@@ -24,11 +24,11 @@ from dataclasses import dataclass
 from protocols.effects import Effect, Emit
 from protocols.machine import Now
 from protocols.tasks.channels import Channels
+from protocols.tasks.dispatch.dispatcher import Dispatcher
+from protocols.tasks.dispatch.kept_calls import KeptCalls
 from protocols.tasks.events import Drained
 from protocols.tasks.hooks import Hooks
 from protocols.tasks.lifecycle.attempts import Attempts
-from protocols.tasks.lifecycle.dispatcher import Dispatcher
-from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stray_results import StrayResults

@@ -13,6 +13,11 @@ from protocols.identity import Keyring
 from protocols.machine import Now
 from protocols.tasks.channels import Channels
 from protocols.tasks.context import Context, RunsAge
+from protocols.tasks.dispatch.dispatcher import Dispatcher
+from protocols.tasks.dispatch.kept_calls import KeptCalls
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
+from protocols.tasks.dispatch.standing_prices import StandingPrices
+from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.handlers.engine_requests import EngineRequests
@@ -26,17 +31,13 @@ from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.lifecycle.direct import DirectTasks
-from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
-from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.last_attempts import LastAttempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.readoption import Readoption
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.retry_policy import RetryPolicy
-from protocols.tasks.lifecycle.standing_prices import StandingPrices
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.submission import Submissions
@@ -48,6 +49,7 @@ from protocols.tasks.limits.cache import Cache
 from protocols.tasks.limits.extras import ExtraCosts
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.ledger import Ledger
+from protocols.tasks.limits.metering import Metering
 from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.limits.shared_budgets import SharedBudgets
@@ -58,6 +60,7 @@ from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.local_tasks import LocalTasks
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.local_store.shelves import Shelves
+from protocols.tasks.messages import Outcome, SpentLate
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
 from protocols.tasks.operations.feedback import Feedback
@@ -68,9 +71,11 @@ from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.provider_outages import ProviderOutages
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.redrive import Redrives
+from protocols.tasks.operations.redrive_portions import Preparations
 from protocols.tasks.operations.run_requests import RunRequests
 from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.operations.wait_reasons import WaitReasons
+from protocols.tasks.paging.idle import IdleTasks
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.recovery import Recovery
@@ -93,7 +98,9 @@ from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
+from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.rows import StandbyHas
 from protocols.tasks.search.lists import Lists
 from protocols.tasks.search.text_indexer import Indexer
@@ -102,6 +109,7 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import Attempt, Task
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.key_claims import KeyClaims
@@ -145,7 +153,7 @@ class TaskLeader:
         self.store = store = ResidentTasks(parameters, outbox.changed, shelves)
         self.questions = Questions(store, outbox)
         self.partitions = partitions = LedPartitions(
-            leaders, store, self.questions, outbox, hooks.chain_changes
+            leaders, store, self.questions, outbox, hooks.chain_changes, self._load_family
         )
         self.context = context = Context(
             me=me, parameters=parameters, version=version, store=store, partitions=partitions,
@@ -168,7 +176,7 @@ class TaskLeader:
         direct = DirectTasks(context, pools, self.backlog, outcomes)
         self.versions = Versions(context, pools, gate)
         self.strays = StrayResults(context, watches, store.adoptions)
-        workflow_outcomes = WorkflowOutcomes(context, outcomes, self.versions)
+        workflow_outcomes = WorkflowOutcomes(context, outcomes, self.versions, self._rewind)
         self.records = AgentRecords(context, board)
         readoption = Readoption(context, pools, outcomes)
         self.attempts = Attempts(
@@ -192,11 +200,14 @@ class TaskLeader:
             context, timers, pools, outcomes, self.attempts, self.stopping, gate.pauses
         )
         self.liveness = WorkerLiveness(context, pools, self.attempts, self.reclaiming)
-        self.quoted = QuotedTasks(
-            context, pools, gate, absent, self.attempts, outcomes, rng, self.records
-        )
         price_book = PriceBook(context, absent, self.records)
-        self.kept_calls = KeptCalls(context, local, pools, gate, outcomes, self.quoted, price_book)
+        self.staying_costs = staying_costs = StayingCosts(context, local, outcomes, price_book)
+        self.quoted = QuotedTasks(
+            context, pools, gate, absent, self.attempts, outcomes, rng, self.records, staying_costs
+        )
+        self.kept_calls = KeptCalls(
+            context, local, pools, gate, self.quoted, price_book, staying_costs
+        )
         self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.announcements = announcements = Announcements(context)
         self.dispatcher = Dispatcher(
@@ -222,11 +233,14 @@ class TaskLeader:
             local, ledger, SharedBudgets(context, gate, expiring),
         )  # fmt: skip
         self.extras = ExtraCosts(context, gate, ledger, registers, outcomes)
+        metering = Metering(context, self.budgets, self.extras)
+        hooks.meters.append(metering)
+        hooks.messages[SpentLate] = metering.spent_late
         permits = Permits(context, local, gate, registers)
         self.gatekeeper = Gatekeeper(
             context, local, pools, gate, outcomes, registers, self.budgets, self.extras,
             self.settlements, subtotals, cache, self.versions, delivery_updates, permits,
-            self.kept_calls,
+            self.kept_calls, staying_costs,
         )  # fmt: skip
         self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
         forks = Forks(context, self.submissions, fork_groups)
@@ -248,20 +262,23 @@ class TaskLeader:
             context, gate, outcomes, self.attempts, self.submissions, self.stopping, local,
             open_steps, self.shared,
         )  # fmt: skip
-        self.unloading = Unloading(context, self.questions, pools, exclusion, gate, outcomes)
+        idle, preparations = IdleTasks(), Preparations()
+        self.unloading = Unloading(context, self.questions, pools, exclusion, gate, outcomes, idle)
         self.loader = Loader(
             context, self.questions, self.attempts, local, open_steps, self.unloading,
             self.begin_recovery,
         )  # fmt: skip
         self.pager = Pager(
-            context, self.questions, self.backlog, gate, self.stopping, self.unloading, self.loader
-        )
+            context, self.questions, self.backlog, gate, self.stopping, self.unloading,
+            self.loader, idle, preparations.need,
+        )  # fmt: skip
         self.redrives = Redrives(
             context, pools, exclusion, gate, outcomes, self.submissions, local, fork_groups,
-            self.resumption, self.pager,
+            self.resumption, self.pager, preparations,
         )  # fmt: skip
-        outages = ProviderOutages(context, outcomes, self.redrives, RetryPolicy(parameters, rng))
-        self.erasure = Erasure(context, gate, outcomes, local, self.pager)
+        retries = RetryPolicy(parameters, rng)
+        self._outages = ProviderOutages(context, outcomes, self.redrives, retries)
+        self.erasure = Erasure(context, gate, outcomes, local, self.pager, idle)
         self.indexer = Indexer(context)
         self.lists = Lists(context)
         self.reasons = reasons = WaitReasons(context, breakers, gate, self.quoted)
@@ -283,19 +300,6 @@ class TaskLeader:
         self.pause_replication.add_requests(table)
         self.partition_handlers = PartitionHandlers(context)
 
-        # The upcalls: these parts call one that is built on top of them.
-        partitions.load_family = self.loader.page_in
-        self.quoted.budgets = self.budgets
-        readoption.reopen_tab = self.budgets.reopen
-        self.attempts.allowance = self.budgets.allowance
-        self.attempts.settle_outage = self.budgets.settle_outage
-        self.attempts.charge_late = self.budgets.ended_late
-        self.attempts.bill_extras = self.extras.take
-        self.unloading.forget_idle = self.pager.forget
-        workflow_outcomes.take_outage = outages.take
-        workflow_outcomes.drop_stale_reads = outages.drop_stale_reads
-        self.pager.is_needed = self.redrives.need
-
         self.first_parts: tuple[Part, ...] = (
             absent, self.quoted, price_book, self.prices, self.records, self.task_timers,
             open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
@@ -316,6 +320,16 @@ class TaskLeader:
         """Keep ended runs for this peer's retention, or for that of the others if it is longer."""
         self.context.runs_age.ns = max(self.context.parameters.runs_age_ns, others_ns)
         self.pager.look_again()
+
+    # A few parts call one that is built after them. Their constructors get these methods.
+
+    def _load_family(
+        self, partition: Partition, task: str, paged_out: PagedOut, now: Now, can_wait: bool
+    ) -> bool:
+        return self.loader.page_in(partition, task, paged_out, now, can_wait)
+
+    def _rewind(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
+        return self._outages.rewind(task, attempt, outcome, now)
 
     def begin_recovery(self, now: Now) -> Recovery:
         """Return a new `Recovery`, which puts one batch of stored tasks back into memory."""

@@ -603,7 +603,7 @@ class Tasks(Generic[F]):
 
     def passed_over(self, voter: str) -> list[str]:
         """Return a voter's warnings that its calls ran here despite cheaper hosts or a cache."""
-        return self._leader.kept_calls.warnings_of(voter)
+        return self._leader.staying_costs.warnings_of(voter)
 
     def held_voters(self) -> dict[str, str]:
         """Return by id the keys of the voters that wait for their ballots after a restart."""
@@ -955,9 +955,6 @@ class Tasks(Generic[F]):
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
         messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
-        messages.SpentLate: lambda of, link, message, now: of.attempts.spent_late(
-            link, message, now
-        ),
         messages.SpendingReport: lambda of, link, message, now: of.reports.received(
             link, message, now
         ),

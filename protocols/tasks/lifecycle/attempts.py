@@ -24,7 +24,6 @@ from zlib import crc32
 
 import msgspec
 
-from mesh.definitions.extra_costs import Extras
 from mesh.definitions.limits import WRITTEN_LIMIT
 from mesh.definitions.replay_rules import Rule
 from protocols.errors import Refused
@@ -33,7 +32,7 @@ from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, CompletionObserved
 from protocols.sources import UNKNOWN, handed_by, of_peers
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
-from protocols.tasks.bounds import NOTHING, Amounts, Written, minus
+from protocols.tasks.bounds import NOTHING, Written, minus
 from protocols.tasks.causes import ENTRY, own_entry_in, under_budgets, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.context import LeaderContext
@@ -81,8 +80,6 @@ from protocols.tasks.messages import (
     Rejected,
     Results,
     ResultsAck,
-    SpentLate,
-    SpentLateAck,
     WorkflowProgress,
 )
 from protocols.tasks.parameters import (
@@ -139,15 +136,6 @@ GIVEN_UP = (*TOLD_TO_STOP, LOST)
 
 class Attempts:
     """Sends a leader's attempts to workers, and handles their results, heartbeats and loss."""
-
-    allowance: Callable[[Task], Amounts | None]
-    """An upcall to the budgets: how much a task's current attempt may spend."""
-    charge_late: Callable[[Task, Attempt, Amounts, Amounts, bool], None]
-    """An upcall to the budgets, with all that an attempt has spent that is no longer current."""
-    bill_extras: Callable[[Task, int, Extras | None, Now], None]
-    """An upcall to the ledger, with the number of an attempt and the totals of its extras."""
-    settle_outage: Callable[[Task, Attempt, int, Now], None]
-    """An upcall to the budgets, with how long an attempt has run that may have been given up."""
 
     def __init__(
         self,
@@ -287,8 +275,9 @@ class Attempts:
 
     def _job(self, task: Task, attempt: Attempt, wall: int, memory: bytes = b"") -> Job:
         job = job_of(task, attempt, wall, self._term_of(task), memory)
-        if job.budget is not None and (left := self.allowance(task)):
-            job = msgspec.structs.replace(job, left=left)
+        for meter in () if job.budget is None else self._hooks.meters:
+            if left := meter.allowance(task):
+                job = msgspec.structs.replace(job, left=left)
         if job.event is not None and not job.inherits:
             for observer in self._hooks.entry_observers:
                 if seen := observer.seen_before(task):
@@ -488,15 +477,10 @@ class Attempts:
             if attempt.token and has_stopped:
                 attempt.is_over = True
                 self._exclusion.heard_end(task, attempt.number, outcome.seen)
-            if outcome.spent is not None and attempt is not task.current:
-                is_final = outcome.status not in GIVEN_UP
-                unbilled = outcome.unbilled or NOTHING
-                self.charge_late(task, attempt, outcome.spent, unbilled, is_final)
-            if outcome.extras is not None:
-                self.bill_extras(task, attempt.number, outcome.extras, now)
-            may_have_been_lost = attempt.is_restored or attempt.status == LOST
-            if may_have_been_lost and outcome.elapsed_us and task.bounds.budgets:
-                self.settle_outage(task, attempt, outcome.elapsed_us, now)
+            has_costs = outcome.spent is not None or outcome.extras is not None
+            if has_costs or attempt.is_restored or attempt.status == LOST:
+                for meter in self._hooks.meters:
+                    meter.charge(task, attempt, outcome, now)
             if outcome.is_personal:
                 self._gate.note_personal(task)
             if outcome.messaged:
@@ -981,24 +965,6 @@ class Attempts:
                 job = self._job(task, attempt, now.wall_ns)
                 job = msgspec.structs.replace(job, input=NIL, state=NIL, sensitive=b"")
                 self._outbox.send_about(task, link, JobMoved(key, job))
-
-    def spent_late(self, link: bytes, message: SpentLate, now: Now) -> None:
-        """Charge a task with the spending of an attempt that could not move to a new peer.
-
-        The attempt's remote worker has reconnected to the sending peer, which reports its cost.
-        Only a peer that might have taken the attempt over is believed.
-        """
-        self._partitions.page_in_ancestors(message.job.task, ANY_PARTITION, now)
-        job, task = message.job, self._store.tasks.get(message.job.task)
-        if task is None or link in self._catalogue.limits:
-            return
-        attempt, pool = task.attempt(job.attempt), pool_of(task)
-        fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
-        if attempt is not None and attempt is task.current:
-            return  # The report comes again, and is taken once the attempt has been given up.
-        if fits and attempt is not None:
-            self.charge_late(task, attempt, message.spent, NOTHING, False)
-        self._outbox.send_about(task, link, SpentLateAck(JobKey(job.task, job.attempt)))
 
     def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
         if attempt.is_parked:

@@ -21,8 +21,6 @@ A task that names its peer waits five minutes for it, instead of 30 seconds, if 
 there. An attempt that is adopted again does not count as a loss.
 """
 
-from collections.abc import Callable
-
 from mesh.definitions.limits import OUTAGE_S
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
@@ -77,14 +75,12 @@ def is_expected_back(task: Task, catalogue: Catalogue, now: Now) -> bool:
 class Readoption:
     """Resumes attempts that were given up as lost, when they turn out to be still running."""
 
-    reopen_tab: Callable[[Task], None]
-    """An upcall to the budgets, which must not charge the attempt's earlier spending twice."""
-
     def __init__(self, context: LeaderContext, pools: Pools, outcomes: Outcomes) -> None:
         self._store = context.store
         self._catalogue = context.catalogue
         self._leaders = context.leaders
         self._outbox = context.outbox
+        self._meters = context.hooks.meters
         self._pools = pools
         self._outcomes = outcomes
 
@@ -154,7 +150,8 @@ class Readoption:
         self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
         self._pools.touch(pool_of(task))
         self._outbox.touch(task)
-        self.reopen_tab(task)
+        for meter in self._meters:
+            meter.reopen(task)
 
     def _ask_for_news(self, task: Task, attempt: Attempt) -> None:
         """Have a peer repeat what it has said about an attempt while that was given up."""

@@ -66,12 +66,15 @@ _parts = msgspec.msgpack.Decoder(tuple[msgspec.Raw, ...])
 class WorkflowOutcomes:
     """Handles the suspension, continue-as-new and undo steps that workflows' attempts report."""
 
-    take_outage: Callable[[Task, Attempt, Outcome, Now], bool]
-    """An upcall to `operations/provider_outages.py`, which is built on redrives."""
-    drop_stale_reads: Callable[[Task, Now], None]
-    """Another one."""
-
-    def __init__(self, context: LeaderContext, outcomes: Outcomes, versions: Versions) -> None:
+    def __init__(
+        self,
+        context: LeaderContext,
+        outcomes: Outcomes,
+        versions: Versions,
+        rewind: Callable[[Task, Attempt, Outcome, Now], bool],
+    ) -> None:
+        """`rewind` gets a failed attempt, as `ProviderOutages.rewind` does."""
+        self._rewind = rewind
         self._store = context.store
         self._outcomes = outcomes
         self._versions = versions
@@ -99,9 +102,7 @@ class WorkflowOutcomes:
                 )  # fmt: skip
                 if self._outcomes.would_fall_back(task, attempt, failure):
                     return False
-                if self.take_outage(task, attempt, outcome, now):
-                    return True
-                self.drop_stale_reads(task, now)
+                return self._rewind(task, attempt, outcome, now)
             return False
         if report is not None and outcome.status == COMPENSATED:
             attempt.status, attempt.is_over = COMPENSATED, True

@@ -87,7 +87,6 @@ from protocols.tasks.limits.sums import Sums
 from protocols.tasks.options import VoterTerms
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
-from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.state.bills import is_voting, payer_of
 from protocols.tasks.state.chain_growth import HeadStarts
@@ -99,6 +98,7 @@ from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.failures import EXCEEDED
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import Put
+from protocols.tasks.state.quote_holds import QuoteHold
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import (
     ACCEPTED,

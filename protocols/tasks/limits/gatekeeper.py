@@ -22,8 +22,9 @@ from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.causes import TOO_MANY_HOPS, owner_in
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.dispatch.kept_calls import KeptCalls
+from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
-from protocols.tasks.lifecycle.kept_calls import KeptCalls
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import PERSONAL, Cache, Cached, key_of
@@ -80,6 +81,7 @@ class Gatekeeper(TimedPart):
         deliveries: DeliveryUpdates,
         permits: Permits,
         kept_calls: KeptCalls,
+        staying_costs: StayingCosts,
     ) -> None:
         self._store = context.store
         self._hooks = context.hooks
@@ -96,6 +98,7 @@ class Gatekeeper(TimedPart):
         self._deliveries = deliveries
         self._permits = permits
         self._kept_calls = kept_calls
+        self._staying_costs = staying_costs
         self._catalogue = context.catalogue
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
@@ -189,7 +192,7 @@ class Gatekeeper(TimedPart):
             self._gate.touch(task)
         else:
             if task.kept_until:
-                self._kept_calls.admitted(task, now)
+                self._staying_costs.admitted(task, now)
             self._gate.open(task)
 
     def finish_input(self, now: Now) -> None:

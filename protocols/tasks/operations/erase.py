@@ -43,6 +43,7 @@ from protocols.tasks.messages import (
     RunAnswer,
     TasksErased,
 )
+from protocols.tasks.paging.idle import IdleTasks
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.bills import is_voting, owes_report
@@ -88,6 +89,7 @@ class Erasure:
         outcomes: Outcomes,
         local: LocalStore,
         pager: Pager,
+        idle: IdleTasks,
     ) -> None:
         self._me = context.me
         self._store = context.store
@@ -96,6 +98,7 @@ class Erasure:
         self._outcomes = outcomes
         self._local = local
         self._pager = pager
+        self._idle = idle
         self._outbox = context.outbox
         self._parameters = parameters = context.parameters
         self._catalogue = context.catalogue
@@ -361,7 +364,7 @@ class Erasure:
         self._announce(tasks)
         self._store.erase(tasks, now.monotonic_ns)
         for task in tasks:
-            self._pager.forget(task)
+            self._idle.forget(task)
             self._gate.forget(task)
 
     def _announce(self, tasks: list[Task]) -> None:

@@ -55,7 +55,17 @@ class ProviderOutages:
         self._redrives = redrives
         self._retries = retries
 
-    def take(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
+    def rewind(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
+        """Remove the steps from a history that have failed an attempt for a passing reason.
+
+        Return whether the outcome needs no more handling.
+        """
+        if self._take(task, attempt, outcome, now):
+            return True
+        self._drop_stale_reads(task, now)
+        return False
+
+    def _take(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
         """Suspend a workflow during its provider's outage, or fail it if it has waited enough.
 
         Return False, for the outcome to be handled as an ordinary failure, if it reports no outage,
@@ -93,7 +103,7 @@ class ProviderOutages:
         self._outcomes.put_off(task, reason, max(pause, MILLISECOND_NS), now)
         return True
 
-    def drop_stale_reads(self, task: Task, now: Now) -> None:
+    def _drop_stale_reads(self, task: Task, now: Now) -> None:
         """Drop stale blackboard reads from a history if they alone caused the handler's error.
 
         The retry then reads the blackboard again.

@@ -30,7 +30,7 @@ from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.lifecycle.redrive_plan import Objection, Plan
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.messages import CALL, REDRIVEN_LIMIT, RedriveTold, RedriveWanted
-from protocols.tasks.operations.redrive_portions import Page, Preparation
+from protocols.tasks.operations.redrive_portions import Page, Preparation, Preparations
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER
@@ -77,6 +77,7 @@ class Redrives(Part):
         fork_groups: ForkGroups,
         resumption: Resumption,
         pager: Pager,
+        preparations: Preparations,
     ) -> None:
         self._me = context.me
         self._catalogue = context.catalogue
@@ -94,7 +95,7 @@ class Redrives(Part):
         self._outbox = context.outbox
         self._portion = context.parameters.portion_tasks
         self._listing = Listing(self._partitions)
-        self._preparing: dict[RedriveWanted, Preparation] = {}
+        self._preparing = preparations.by_request
         self._dormant: deque[Task] = deque()
         """The children that were reopened in portions, and are now to be woken."""
         self._done: dict[tuple[bytes, int, int, Position | None], int] = {}
@@ -187,10 +188,6 @@ class Redrives(Part):
     def _close(self, key: RedriveWanted) -> None:
         if key in self._preparing:
             self._dormant += self._preparing.pop(key).close()
-
-    def need(self, family: list[Task]) -> bool:
-        """Return whether these related tasks must stay in memory for an unfinished redrive."""
-        return any(each.has_loaded(family) for each in self._preparing.values())
 
     def work_lists(self) -> WorkLists:
         """Return the tasks to wake, and the redrives that are being prepared."""

@@ -19,7 +19,7 @@ from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import must_compensate
 from protocols.tasks.lifecycle.redrive_plan import Objection, Plan, steps_to_retry, with_causes
-from protocols.tasks.messages import CALL, DONE
+from protocols.tasks.messages import CALL, DONE, RedriveWanted
 from protocols.tasks.records import Redriven
 from protocols.tasks.rows.index import Position
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -174,3 +174,14 @@ def _retried_children(task: Task) -> list[str]:
             steps = steps_to_retry(task, task.steps)
             return [s.child or s.source for s in steps if s.kind == CALL and not s.is_inherited]
     return []
+
+
+class Preparations:
+    """The redrives that one leader is preparing, by their requests."""
+
+    def __init__(self) -> None:
+        self.by_request: dict[RedriveWanted, Preparation] = {}
+
+    def need(self, family: list[Task]) -> bool:
+        """Return whether these related tasks must stay in memory for an unfinished redrive."""
+        return any(each.has_loaded(family) for each in self.by_request.values())

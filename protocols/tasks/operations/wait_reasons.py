@@ -8,7 +8,7 @@ continues the words "waits for".
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import PAUSED
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.messages import AWAY, CALL, LIMITED, OTHER_THAN, OUTDATED
 from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import CALLS_CHECKED

@@ -47,6 +47,7 @@ from protocols.tasks.paging.families import (
     members,
     queue_entries,
 )
+from protocols.tasks.paging.idle import IdleGroup, IdleTasks
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
@@ -83,67 +84,8 @@ IN_MEMORY = -1
 """Stands for a lane's overflow, where it is merged with the queues of the partitions."""
 
 
-class _Idle:
-    """Idle tasks in the order in which they were last used, with their sizes and since when.
-
-    A task counts once for each of its open steps, because each may keep a queued child in memory.
-
-    Attributes:
-        is_active: False if `next` has found it empty since the last `put`.
-    """
-
-    def __init__(self, most_tasks: int, most_bytes: int, age_ns: int) -> None:
-        self._most_tasks = most_tasks
-        self._most_bytes = most_bytes
-        self._age_ns = age_ns
-        self._tasks: OrderedDict[Task, tuple[int, int, int]] = OrderedDict()
-        self._count = self._bytes = 0
-        self._is_emptying = self.is_active = False
-
-    def put(self, task: Task, now: int) -> None:
-        count, size = 1, task.size
-        if task.steps is not None:
-            count, size = max(1, len(task.steps.open)), size + task.steps.size
-        self._tasks[task] = (count, size, now)
-        self._count += count
-        self._bytes += size
-        self.is_active = True
-
-    def take(self, task: Task) -> None:
-        count, size, _ = self._tasks.pop(task)
-        self._count -= count
-        self._bytes -= size
-
-    def is_over(self, eighths: int) -> bool:
-        """Return whether it holds more than this share of its limits."""
-        has_many = self._count * 8 > self._most_tasks * eighths
-        return has_many or self._bytes * 8 > self._most_bytes * eighths
-
-    def next(self, now: int) -> Task | None:
-        """Return the oldest task if it has to go.
-
-        Once one has to go, the oldest eighth does too, by number, size or age, to share a commit.
-        """
-        for task, (_, _, since) in self._tasks.items():
-            eighths = 7 if self._is_emptying else 8
-            self._is_emptying = self.is_over(eighths) or since + self._age_ns * eighths // 8 <= now
-            return task if self._is_emptying else None
-        self._is_emptying = self.is_active = False
-        return None
-
-    def deadline(self) -> int:
-        """Return when to call `next`."""
-        for _, _, since in self._tasks.values():
-            is_urgent = self._is_emptying or self.is_over(8)
-            return 0 if is_urgent else min(NEVER, since + self._age_ns)
-        return NEVER
-
-
 class Pager(Part):
     """Moves the tasks of one leader's partitions between memory and disk."""
-
-    is_needed: Callable[[list[Task]], bool]
-    """An upcall to the redrives, which keep the families that they are preparing in memory."""
 
     def __init__(
         self,
@@ -154,7 +96,12 @@ class Pager(Part):
         stopping: Stopping,
         unloading: Unloading,
         loader: Loader,
+        idle: IdleTasks,
+        is_needed: Callable[[list[Task]], bool],
     ) -> None:
+        """`is_needed` says whether a family has to stay in memory for an unfinished redrive."""
+        self._idle = idle
+        self._is_needed = is_needed
         self._store = context.store
         self._questions = questions
         self._partitions = context.partitions
@@ -169,25 +116,24 @@ class Pager(Part):
         self._expiry = Expiry(context)
         self._early = EarlyDeletion(context, self._expiry)
         tasks, size = parameters.resident_tasks, parameters.resident_bytes
-        self._ended = _Idle(tasks, size, parameters.resident_ns)
-        self._waiting = _Idle(tasks, size, NEVER)
+        self._ended = IdleGroup(tasks, size, parameters.resident_ns)
+        self._waiting = IdleGroup(tasks, size, NEVER)
         lingering = (
             LINGERING_SHARE * tasks,
             LINGERING_SHARE * size,
             parameters.settled_age_ns,
         )
-        self._given_up = _Idle(*lingering)
+        self._given_up = IdleGroup(*lingering)
         """Tasks that linger so that their workers can be told to stop, also by a new leader."""
-        self._cached = _Idle(*lingering)
+        self._cached = IdleGroup(*lingering)
         """Tasks that linger so that a new leader puts their results back into the cache."""
-        self._busy = _Idle(NEVER, NEVER, parameters.resident_ns)
+        self._busy = IdleGroup(NEVER, NEVER, parameters.resident_ns)
         """Tasks whose families were not idle, and are looked at again after a while."""
-        self._resting = _Idle(NEVER, NEVER, FAN_OUT_REST * parameters.page_out_ns)
+        self._resting = IdleGroup(NEVER, NEVER, FAN_OUT_REST * parameters.page_out_ns)
         """The members of large fan-outs, which leave if nothing happens to them for a while."""
-        self._idle = (
+        self._groups = (
             self._ended, self._waiting, self._given_up, self._cached, self._busy, self._resting,
         )  # fmt: skip
-        self._kept_in: dict[Task, _Idle] = {}
         self._oversized: set[str] = set()
         self._oversized_until = 0
         """The callers whose families were too large a moment ago, so that one search is enough."""
@@ -256,12 +202,6 @@ class Pager(Part):
         self._timers.pop(partition, None)
         self._expiries.pop(partition, None)
         self._early.forget(partition)
-
-    def forget(self, task: Task) -> None:
-        """Stop counting a task as idle, for example because it leaves memory."""
-        idle = self._kept_in.pop(task, None)
-        if idle is not None:
-            idle.take(task)
 
     def pin(self, task: Task, now: Now) -> None:
         """Keep a task in memory for a while, because a request about it is done in batches."""
@@ -407,13 +347,13 @@ class Pager(Part):
         queued = self._line_up() if self._backlog.turned_away else {}
         for task in written:
             if task.state in FINISHED:
-                self._keep([task], self._ended, mono)
+                self._idle.keep([task], self._ended, mono)
             elif task.state != WAITING:
-                self.forget(task)
+                self._idle.forget(task)
                 if isinstance(task.window, Overflow):
                     queued[task] = None
             elif task.attempts or task.envelope.parent or not self._waiting.is_over(7):
-                self._keep([task], self._waiting, mono)
+                self._idle.keep([task], self._waiting, mono)
             else:
                 self._page_out_idle(task, now)  # A delayed task is no more use than older ones.
         for task in queued:
@@ -421,24 +361,18 @@ class Pager(Part):
             if task.envelope.parent not in self._store.tasks:
                 self._page_out_idle(task, now)
         left = TASKS_PER_STEP + len(written)
-        newly_idle = sum([task in self._kept_in for task in written])
+        newly_idle = sum([task in self._idle.group_of for task in written])
         self._moves = min(self._moves + newly_idle, MOVES_PER_WAKE)
-        for idle in self._idle:
+        for idle in self._groups:
             while idle.is_active and min(left, self._moves) > 0:
                 if (oldest := idle.next(mono)) is None:
                     break
                 count = self._page_out_idle(oldest, now, idle)
                 left, self._moves = left - count, self._moves - count
-        self._idle_due = min([NEVER] + [idle.deadline() for idle in self._idle if idle.is_active])
+        self._idle_due = min([NEVER] + [it.deadline() for it in self._groups if it.is_active])
         self._look_at = NEVER
         if self._wall_due < NEVER:
             self._look_at = mono + max(0, min(self._wall_due - now.wall_ns, CLOCK_LOOK_NS))
-
-    def _keep(self, tasks: list[Task], idle: _Idle, now: int) -> None:
-        for task in tasks:
-            self.forget(task)
-            self._kept_in[task] = idle
-            idle.put(task, now)
 
     def _line_up(self) -> dict[Task, None]:
         """Put the tasks that this step has turned away into their overflows, and return them."""
@@ -451,9 +385,9 @@ class Pager(Part):
             backlog.review(lane)
         return queued
 
-    def _page_out_idle(self, task: Task, now: Now, kept_in: _Idle | None = None) -> int:
+    def _page_out_idle(self, task: Task, now: Now, kept_in: IdleGroup | None = None) -> int:
         """Page out a task's family if that is idle. Return the work done, counted in tasks."""
-        self.forget(task)
+        self._idle.forget(task)
         is_idle = task.state in (*FINISHED, WAITING) or isinstance(task.window, Overflow)
         if self._store.tasks.get(task.id) is not task or not is_idle:
             return 1
@@ -461,15 +395,15 @@ class Pager(Part):
         family, is_idle = self._family_of(task, now)
         due = due_wall(family) if is_idle else NEVER
         if not is_idle or self._must_stay(family, due, now):
-            self._keep(family, self._busy, now.monotonic_ns)
+            self._idle.keep(family, self._busy, now.monotonic_ns)
         elif len(family) == 1 and not task.history:
             self._page_out(family, due, now)  # Only attempts give a task a reason to linger.
         elif not is_forced and self._is_abandoned(family, now):
-            self._keep(family, self._given_up, now.monotonic_ns)
+            self._idle.keep(family, self._given_up, now.monotonic_ns)
         elif not is_forced and now.wall_ns < cached_until_wall(family):
-            self._keep(family, self._cached, now.monotonic_ns)
+            self._idle.keep(family, self._cached, now.monotonic_ns)
         elif _is_large(family) and not is_forced and kept_in is not self._resting:
-            self._keep(family, self._resting, now.monotonic_ns)
+            self._idle.keep(family, self._resting, now.monotonic_ns)
         else:
             self._page_out(family, due, now)
         return len(family)
@@ -504,7 +438,7 @@ class Pager(Part):
         """Return whether a family is about to change anyway, or is too large to wake often."""
         if self._pinned and any(self._pinned.get(t.id, 0) > now.monotonic_ns for t in family):
             return True
-        if self.is_needed(family):
+        if self._is_needed(family):
             return True
         if _is_large(family):
             queued = sum([task.state == ACCEPTED for task in family])

@@ -1,10 +1,11 @@
 """Takes tasks out of memory, because they are paged out or belong to another peer from now on."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import ASK
+from protocols.tasks.paging.idle import IdleTasks
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -16,9 +17,6 @@ from protocols.tasks.state.task import UNFINISHED, Task
 class Unloading:
     """Removes tasks from a leader's memory, and from every component that refers to them."""
 
-    forget_idle: Callable[[Task], None]
-    """An upcall to the pager, which stops counting the task as idle."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -27,6 +25,7 @@ class Unloading:
         exclusion: Exclusion,
         gate: Gate,
         outcomes: Outcomes,
+        idle: IdleTasks,
     ) -> None:
         self._store = context.store
         self._questions = questions
@@ -34,6 +33,7 @@ class Unloading:
         self._exclusion = exclusion
         self._gate = gate
         self._outcomes = outcomes
+        self._idle = idle
         self.left: list[Task] = []
         """Undecided tasks that have moved away, and that a client of this peer waits for."""
 
@@ -53,4 +53,4 @@ class Unloading:
             self._store.leave(task)
             if task.envelope.bounds is None and not task.attempts:
                 self._gate.forget(task)  # The gatekeeper has nothing to release.
-            self.forget_idle(task)
+            self._idle.forget(task)

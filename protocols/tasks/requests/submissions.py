@@ -103,11 +103,12 @@ class _Order:
     def __init__(self, command: SubmitTasks, begun: int) -> None:
         self.command = command
         self.begun = self.since = begun
-        self.outcome = Outcome(may_have_happened=command.again)
         if command.request and command.tasks and all(spec.deadline_ms for spec in command.tasks):
             longest_ms = max([spec.deadline_ms for spec in command.tasks])
-            self.outcome.ends = begun + longest_ms * MILLISECOND_NS + OVERTIME_NS
-            self.outcome.has_deadline = True
+            ends = begun + longest_ms * MILLISECOND_NS + OVERTIME_NS
+            self.outcome = Outcome(ends, may_have_happened=command.again, has_deadline=True)
+        else:
+            self.outcome = Outcome(may_have_happened=command.again)
         self.size = sum([len(spec.input) for spec in command.tasks])
         self.specs: list[TaskSpec] = []
         self.ids: list[str] = []

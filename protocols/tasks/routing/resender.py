@@ -84,9 +84,11 @@ class Outcome:
 
     __slots__ = ("ends", "has_deadline", "lag_ns", "may_have_happened", "refusal", "unanswered")
 
-    def __init__(self, ends: int = NEVER, may_have_happened: bool = False) -> None:
+    def __init__(
+        self, ends: int = NEVER, may_have_happened: bool = False, has_deadline: bool = False
+    ) -> None:
         self.ends = ends
-        self.has_deadline = False
+        self.has_deadline = has_deadline
         self.lag_ns = 0
         self.may_have_happened = may_have_happened
         self.unanswered: dict[tuple[bytes, int], Copy[Any]] = {}

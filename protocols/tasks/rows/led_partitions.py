@@ -35,9 +35,6 @@ class LedPartitions(Part):
         loaded_bytes: How much has been paged in, or copied into channels, since the last commit.
     """
 
-    load_family: Callable[[Partition, str, PagedOut, Now, bool], bool]
-    """An upcall to the loader, which loads a paged-out task with its family."""
-
     def __init__(
         self,
         leaders: Leaders,
@@ -45,7 +42,10 @@ class LedPartitions(Part):
         questions: Questions,
         outbox: CommitOutbox,
         chain_changes: list[Callable[[Now], None]],
+        load_family: Callable[[Partition, str, PagedOut, Now, bool], bool],
     ) -> None:
+        """`load_family` pages in a task with its family, as `Loader.page_in` does."""
+        self._load_family = load_family
         self._chain_changes = chain_changes
         self._leaders = leaders
         self._store = store
@@ -140,7 +140,7 @@ class LedPartitions(Part):
         if task is not None and task.partition != LOCAL:  # A local call gives way to its twin.
             return True
         found = self.paged_out(task_id, partition)
-        return found is None or self.load_family(found[0], task_id, found[1], now, can_wait)
+        return found is None or self._load_family(found[0], task_id, found[1], now, can_wait)
 
     def page_in_beside(self, relative: Task, task_id: str, now: Now) -> bool:
         """Page in a task from the partition of `relative`. Local tasks are in memory already."""

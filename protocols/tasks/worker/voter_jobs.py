@@ -4,7 +4,7 @@ A restricted worker gets no voter's task if this peer's own agents have its skil
 because a worker could otherwise take every vote by declaring a newer one. It gets no call that the
 own agents could run. That holds while they are busy or unhealthy too.
 
-A kept call (`lifecycle/kept_calls.py`) runs only at the own agents. Anything else prefers them, and
+A kept call (`dispatch/kept_calls.py`) runs only at the own agents. Anything else prefers them, and
 goes to an unrestricted worker when they have no free slot.
 """
 

@@ -7,7 +7,7 @@ import pytest
 
 from mesh import Agent, Bid, Context, Refused
 from mesh.testing import LocalMesh
-from protocols.tasks.lifecycle.kept_calls import KeptCalls
+from protocols.tasks.dispatch.kept_calls import KeptCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.worker import worker
 from simulations.adversaries.ventriloquist import Ventriloquist

@@ -10,7 +10,7 @@ from mesh import Agent, Bid, Context, Sensitive, TaskFailed
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.machine import SECOND_NS
-from protocols.tasks.lifecycle import quoted_tasks
+from protocols.tasks.dispatch import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement import invitees
 from protocols.tasks.worker import quoting

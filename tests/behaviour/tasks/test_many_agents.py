@@ -12,7 +12,7 @@ from protocols.auction.messages import BIDDERS_PER_LOT_LIMIT
 from protocols.gossip.messages import RECORD_SKILLS_LIMIT
 from protocols.reactions import reactions
 from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
-from protocols.tasks.lifecycle import quoted_tasks
+from protocols.tasks.dispatch import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement import invitees, quote_ranking
 from protocols.tasks.skills import catalogue

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from protocols.auction import task_lots
 from protocols.tasks.bounds import BidLimits
-from protocols.tasks.lifecycle import quoted_tasks
+from protocols.tasks.dispatch import quoted_tasks
 from protocols.tasks.placement import quote_ranking, ranking
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.worker import quoting

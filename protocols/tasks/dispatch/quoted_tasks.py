@@ -26,9 +26,7 @@ Invariants:
 """
 
 import random
-from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -43,10 +41,11 @@ from protocols.quotes import (
     named_inputs,
     share_of,
 )
-from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, ScoredBid, no_bidder_text
-from protocols.tasks.bounds import HOLDS_LIMIT, Amounts
+from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
+from protocols.tasks.bounds import HOLDS_LIMIT
 from protocols.tasks.causes import owner_in
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.readoption import is_expected_back
@@ -60,7 +59,6 @@ from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import (
     Answers,
     Bidder,
@@ -69,6 +67,7 @@ from protocols.tasks.placement.quote_ranking import (
     is_beyond_vote,
 )
 from protocols.tasks.placement.scheduler import Pace, Pool, pool_of
+from protocols.tasks.state.quote_holds import QuoteHold, hold_number
 from protocols.tasks.state.task import ACCEPTED, DEAD, GONE_OUT, OK, Attempt, Task
 
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
@@ -92,21 +91,6 @@ PAUSE_FIRST_NS, PAUSE_MOST_NS = 500 * MILLISECOND_NS, 15 * SECOND_NS
 """The pause before the hosts are asked again for a task without a bid. It doubles."""
 FAILURES_LIMIT = 5
 """After this many rounds in which a quote handler has failed, a task no longer waits for it."""
-
-
-class QuoteBudgets(Protocol):
-    """The interface through which quote handlers' costs are reserved and charged to a task.
-
-    `limits/budgets.py` implements it.
-    """
-
-    def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
-        """Change the reservation of a quote handler."""
-
-    def settle_quotes(
-        self, task: Task, quotes: list[tuple[str, Amounts]], calls: dict[int, Amounts]
-    ) -> None:
-        """Charge a task for its quotes, and end their reservations."""
 
 
 @dataclass(eq=False)
@@ -176,11 +160,6 @@ class _Bidding:
 class QuotedTasks(TimedPart):
     """Asks agents to bid for each task of a quoted skill, and sends the task to the winner."""
 
-    budgets: QuoteBudgets
-    """An upcall: budgets in turn stop attempts."""
-    on_kept_bid: Callable[[Task, ScoredBid, Now], None]
-    """An upcall: this bid of the own agents has won a voter's call, without asking other hosts."""
-
     def __init__(
         self,
         context: LeaderContext,
@@ -191,7 +170,10 @@ class QuotedTasks(TimedPart):
         outcomes: Outcomes,
         rng: random.Random,
         records: AgentRecords,
+        staying_costs: StayingCosts,
     ) -> None:
+        self._meters = context.hooks.meters
+        self._staying_costs = staying_costs
         self._catalogue = context.catalogue
         self._pools = pools
         self._gate = gate
@@ -223,7 +205,7 @@ class QuotedTasks(TimedPart):
         hosts = self.skills.get((pool.skill, pool.version), ())
         is_quoted = pool.queue.had_bound_runs or (pool.to in hosts if pool.to else bool(hosts))
         if is_quoted and pool.to and not self._hosts(pool):
-            return False  # `direct.py` decides how long its tasks wait for their peer.
+            return False  # `lifecycle/direct.py` decides how long its tasks wait for that peer.
         return is_quoted
 
     def fill(self, pool: Pool, now: Now) -> None:
@@ -358,7 +340,8 @@ class QuotedTasks(TimedPart):
             return
         if len(bidding.holds) < HOLDS_LIMIT:
             bidding.holds.append(QuoteHold(bidding.task, link, message, self._outbox))
-            self.budgets.reserve_for_quote(bidding.holds[-1], now)
+            for meter in self._meters:
+                meter.reserve_for_quote(bidding.holds[-1], now)
 
     # Deciding.
 
@@ -397,7 +380,7 @@ class QuotedTasks(TimedPart):
             else:
                 _drop_abstentions(bidding)
                 if task.is_kept:
-                    self.on_kept_bid(task, bidding.ranking.bids[0], now)
+                    self._staying_costs.quoted_for(task, bidding.ranking.bids[0], now)
 
     def _lacks_agent(self, bidding: _Bidding) -> bool:
         """Return whether an agent's host was silent, and another of its hosts can be asked."""
@@ -414,7 +397,8 @@ class QuotedTasks(TimedPart):
         if spent or bidding.task.account.tab is not None:
             calls = [(peer, *quote.last_call) for peer, quote in every if quote.last_call]
             costs = {hold_number(peer, call): cost for peer, call, cost in calls}
-            self.budgets.settle_quotes(bidding.task, spent, costs)
+            for meter in self._meters:
+                meter.settle_quotes(bidding.task, spent, costs)
 
     def _take_loads(self, bidding: _Bidding, opened: QuotesOpened) -> None:
         task, window, has_news = bidding.task, bidding.window, False

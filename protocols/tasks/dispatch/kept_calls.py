@@ -12,8 +12,7 @@ so that no remote worker gets them. Nothing of that is stored: the gate decides 
 A call that is out is placed like any other, and its result names the parties that gave it. That
 would cost an independent vote an answer, so its calls wait, and the ballot waits for them.
 
-Other votes may not want what staying costs. So their voters get a warning if a kept call passes
-over the bids or the cached results of other hosts.
+Other votes may not want what staying costs. `staying_costs.py` warns their voters.
 
 Invariants:
     kept-in-time: a kept call that has not begun has a timer, or is on its way out.
@@ -23,11 +22,10 @@ import heapq
 from collections.abc import Iterable
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.signals import NO_PRICE, PRICES_VALID_NS, Seller
-from protocols.tasks.awards import ScoredBid
+from protocols.signals import NO_PRICE, PRICES_VALID_NS
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
+from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
+from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.messages import JobKey, ReclaimJobs
 from protocols.tasks.options import QUEUE
 from protocols.tasks.parameters import JOBS_PER_CUSTODIAN_LIMIT, NEVER
@@ -36,10 +34,9 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.quote_ranking import is_beyond_vote
-from protocols.tasks.placement.ranking import cost_of
 from protocols.tasks.placement.scheduler import pool_of
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import ACCEPTED, GONE_OUT, RUNNING, UNFINISHED, Task, steps_of
+from protocols.tasks.state.task import ACCEPTED, GONE_OUT, RUNNING, UNFINISHED, Task
 
 VOTING_MS = 60_000
 """The voting time that is assumed after a restart, until the ballot has asked its voter again."""
@@ -47,8 +44,6 @@ PATIENCE_SHARE = 4
 """A call waits for this share of the voting time, or of a shorter limit of its own."""
 LOOK_NS = 5 * SECOND_NS
 """How often a call of an independent vote checks that the own agents still host it."""
-PASSED_OVER = "a voter's call of "
-"""How the warning begins that a kept call has not used the market."""
 
 
 class KeptCalls(Part):
@@ -60,9 +55,9 @@ class KeptCalls(Part):
         local: LocalStore,
         pools: Pools,
         gate: Gate,
-        outcomes: Outcomes,
         quoted: QuotedTasks,
         book: PriceBook,
+        costs: StayingCosts,
     ) -> None:
         self._me = context.me
         self._store = context.store
@@ -71,9 +66,8 @@ class KeptCalls(Part):
         self._local = local
         self._pools = pools
         self._gate = gate
-        self._outcomes = outcomes
         self._quoted = quoted
-        quoted.on_kept_bid = self._quoted_for
+        self._costs = costs
         self._book = book
         self._timers: list[tuple[int, int, Task]] = []
         """When each kept call goes out, in a heap with lazy deletion."""
@@ -92,10 +86,10 @@ class KeptCalls(Part):
         if voter is not None:
             task.voting_ms, task.is_independent = voter.voting_ms or VOTING_MS, voter.is_independent
         stays = voter is not None and slots and _may_stay(task)
-        if stays and not (task.is_independent or task.kept_until) and self._rivals(task):
+        if stays and not (task.is_independent or task.kept_until) and self._costs.rivals(task):
             if self._awaits_prices(task, now.monotonic_ns):
                 return True
-            own = self._sellers(task, self._me)
+            own = self._costs.sellers(task, self._me)
             if own and all(is_beyond_vote(task, it.usd, it.duration_us) for it in own):
                 task.kept_until, stays = GONE_OUT, False
         if not stays:
@@ -121,18 +115,7 @@ class KeptCalls(Part):
         self._order += 1
         heapq.heappush(self._timers, (due, self._order, task))
 
-    # What staying costs.
-
-    def _rivals(self, task: Task) -> list[bytes]:
-        envelope = task.envelope
-        able = self._catalogue.able(envelope.skill, envelope.version, envelope.requires)
-        return [peer for peer in able if peer != self._me]
-
-    def _sellers(self, task: Task, peer: bytes) -> list[Seller]:
-        """Return a host's standing prices for a call, which count only if nobody quotes."""
-        skill = (task.envelope.skill, task.envelope.version)
-        market = None if skill in self._catalogue.quoted else self._book.markets.get(skill)
-        return [] if market is None else [*market.sellers(peer, task.envelope.requires)]
+    # Standing prices.
 
     def _awaits_prices(self, task: Task, now: int) -> bool:
         """Return whether the own standing price is still to come, or its rivals' if it has one."""
@@ -140,7 +123,7 @@ class KeptCalls(Part):
         if skill in self._catalogue.quoted:
             return False
         market = self._book.market(skill)
-        is_free = all(it.price == NO_PRICE for it in self._sellers(task, self._me))
+        is_free = all(it.price == NO_PRICE for it in self._costs.sellers(task, self._me))
         if is_free and market.knows(self._me, now - PRICES_VALID_NS):
             return False
         if (until := self._book.ask(market, pool_of(task), now)) <= now:
@@ -153,37 +136,6 @@ class KeptCalls(Part):
         self._gate.recheck(self._unpriced)
         self._unpriced.clear()
         self._priced_by = NEVER
-
-    def admitted(self, task: Task, now: Now) -> None:
-        """Warn a voter if running its call here passes over a cheaper host or a cached result."""
-        if not task.is_kept or task.is_independent or not self._rivals(task):
-            return
-        own = [cost_of(it.cost, it.usd) for it in self._sellers(task, self._me)]
-        others = (it for peer in self._rivals(task) for it in self._sellers(task, peer))
-        if task.bounds.skill.cache_ms:
-            self._warn(task, "use the results that are cached for other callers", now)
-        elif own and any(cost_of(it.cost, it.usd) < min(own) for it in others if not it.is_unknown):
-            self._warn(task, "go to the host that bids less", now)
-
-    def _quoted_for(self, task: Task, bid: ScoredBid, now: Now) -> None:
-        if cost_of(bid.cost, bid.usd) and not task.is_independent and self._rivals(task):
-            self._warn(task, "ask whether other hosts bid less", now)
-
-    def _warn(self, task: Task, forgone: str, now: Now) -> None:
-        text = (
-            f"{PASSED_OVER}{task.envelope.skill} runs at each elector's own agents, and does not "
-            f"{forgone}: call it with `ctx.options(max_cost=…)` to place it like any other call, "
-            "or make the vote independent to keep it there"
-        )
-        voter = self._local.voter_of(task)
-        if voter is not None and text not in steps_of(voter).status.warnings:
-            self._outcomes.warn(voter, (text,), now)
-
-    def warnings_of(self, voter: str) -> list[str]:
-        """Return a voter's warnings that its calls have passed over cheaper hosts or the cache."""
-        task = self._store.tasks.get(voter)
-        known = () if task is None or task.steps is None else task.steps.status.warnings
-        return [text for text in known if text.startswith(PASSED_OVER)]
 
     # Waiting and leaving.
 
