@@ -14,9 +14,10 @@ Invariants:
 from collections import deque
 
 from mesh.core.admission import Admitted
+from protocols.features import FROM_LEADERS
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.messages import FROM_REPLICAS
-from protocols.tasks.messages import FROM_LEADERS, Adopt, PausesTold
+from protocols.tasks.messages import Adopt, PausesTold
 from protocols.tasks.parameters import TERM
 
 RESTRICTED_KINDS = frozenset((*FROM_REPLICAS, *FROM_LEADERS, Adopt))

@@ -43,6 +43,7 @@ from protocols.actors.messages import (
     Shared,
     Start,
 )
+from protocols.limits.budgets import OUT_OF_REACH
 from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.bounds import (
@@ -64,7 +65,6 @@ from protocols.tasks.lifecycle.addressing import is_turn
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
 from protocols.tasks.lifecycle.private_keys import foreign_key, user_of
 from protocols.tasks.lifecycle.submission import Submissions, key_conflict
-from protocols.tasks.limits.budgets import OUT_OF_REACH
 from protocols.tasks.messages import ChannelBatch
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS
@@ -99,7 +99,7 @@ _decoder = msgspec.msgpack.Decoder(
 class CallBudgets(Protocol):
     """The budget operations that charge a caller's run for the actors' turns that it calls.
 
-    `tasks/limits/budgets.py` implements them.
+    `limits/budgets.py` implements them.
     """
 
     def used_by(self, task: Task) -> Amounts:

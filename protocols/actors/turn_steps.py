@@ -27,13 +27,13 @@ from protocols.tasks.messages import (
     Operations,
     PartialAnswer,
     Step,
-    StepTold,
 )
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE
+from protocols.tasks.state.attempt_request import AttemptRequest
 from protocols.tasks.state.steps import body_of, busy
 from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
@@ -91,7 +91,7 @@ class TurnSteps:
             )
         return replace(kept, value=msgspec.Raw(encoded))
 
-    def peek(self, task: Task, step: Step, now: Now) -> StepTold:
+    def peek(self, request: AttemptRequest, now: Now) -> None:
         """Read an actor's memory for a query, without recording a step.
 
         Like a step's answer, the result is sent only once a majority has confirmed the leader.
@@ -100,13 +100,13 @@ class TurnSteps:
             Refused: The task is no query, or the memory cannot be read in that way.
             ValueError: The request is malformed.
         """
-        turn, operations = task.bounds.turn, body_of(replace(step, kind=MEMORY))
+        task = request.task
+        turn, operations = task.bounds.turn, body_of(replace(request.step, kind=MEMORY))
         if turn is None or not (turn.is_query and task.envelope.is_workflow):
             raise Refused("InvalidStep", "only a query can read the memory without a step")
         assert isinstance(operations, tuple), "that is the body of a memory step"
         self._partitions.confirm(task.partition)
-        value = msgspec.Raw(encode(self._apply(task, operations, now)))
-        return StepTold(step.place, step.kind, step.label, DONE, value)
+        request.reply(self._apply(task, operations, now))
 
     def snapshot(self, task: Task) -> bytes:
         """Return a copy of the actor's memory for a new attempt, or no bytes if it gets none.

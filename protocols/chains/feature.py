@@ -9,8 +9,8 @@ from protocols.chains.posted_chains import PostedChains
 from protocols.chains.waits import ChainWaits
 from protocols.reactions.reactions import Reactions
 from protocols.tasks.chain_messages import ChainStirred
+from protocols.tasks.check_table import Check, Stage
 from protocols.tasks.engine import Engine
-from protocols.tasks.hooks import Check
 from protocols.tasks.messages import REST, PostAnnounced
 from protocols.topics.deliveries import Deliveries
 from protocols.topics.led_topics import LedTopics
@@ -31,7 +31,7 @@ def attach_chains(
     cancels = ChainCancels(context, engine.attempts, engine.stopping, waits)
     posts = PostedChains(context, engine.gate, engine.local, waits)
     hooks.parts.append(cancels)
-    hooks.early_checks.append(Check("event", cancels.admits))
+    hooks.checks.add(Check(Stage.ARRIVAL, "event", cancels.admits))
     hooks.task_requests[PostAnnounced] = posts.answer
     hooks.stops.append(waits.cancel_posts)
 

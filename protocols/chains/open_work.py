@@ -42,12 +42,12 @@ import msgspec
 from mesh.definitions.limits import PERMITS_PREFIX
 from mesh.definitions.topic_format import BOARD_TOPIC
 from protocols.chains.messages import FAILED_LIMIT, HOLDS_LIMIT, ChainPending, FailedCall
+from protocols.limits.scopes import scope_of, terms_now
 from protocols.machine import Now
 from protocols.reactions.reactions import Reactions
 from protocols.tasks.causes import chains_in
 from protocols.tasks.channels import Channels
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.limits.scopes import scope_of, terms_now
 from protocols.tasks.messages import CALL, REST
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.lingering import Lingering

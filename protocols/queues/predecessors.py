@@ -6,8 +6,6 @@ has ended otherwise, or that nobody knows, is asked for again from time to time:
 or be submitted later under its key.
 """
 
-from collections.abc import Sequence
-
 from mesh.definitions.limits import NEVER_UNBLOCKED
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.events import Settled
@@ -56,9 +54,9 @@ class Predecessors(TimedPart):
         more = f", and {len(left) - 1} more" if len(left) > 1 else ""
         return f"its predecessor {first}{self._troubles.get(first, '')}{more}"
 
-    def note_ends(self, ends: Sequence[Settled], now: Now) -> None:
+    def note_ends(self, now: Now) -> None:
         """Apply those of the reported ends that are predecessors'."""
-        for end in ends:
+        for end in self._watches.for_leader:
             if end.task in self._waiting:
                 self._ended(end, now)
 

@@ -15,6 +15,7 @@ Invariants:
 from msgspec.structs import replace
 
 from protocols.errors import Refused
+from protocols.limits.budgets import Budgets
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
 from protocols.queues.messages import (
     Action,
@@ -31,7 +32,6 @@ from protocols.tasks.bounds import NOTHING, Hold
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.messages import RETURNED, JobKey, Outcome
 from protocols.tasks.options import QUEUE
 from protocols.tasks.placement import transitions

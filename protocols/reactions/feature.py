@@ -5,8 +5,9 @@ from protocols.reactions.joins import JoinRequests
 from protocols.reactions.reactions import Reactions
 from protocols.reactions.requests import ReactionRequests
 from protocols.reactions.version_claims import VersionClaims
+from protocols.tasks.check_table import Check, Stage
 from protocols.tasks.engine import Engine
-from protocols.tasks.hooks import Check, Observer
+from protocols.tasks.hooks import Observer
 
 
 def attach_reactions(engine: Engine) -> Reactions:
@@ -19,8 +20,8 @@ def attach_reactions(engine: Engine) -> Reactions:
     hooks.parts.append(reactions)
     hooks.sources.append(reactions)
     hooks.commands[KeysChanged] = reactions.keys_changed
-    hooks.checks.append(Check("event", reactions.admits))
-    hooks.slot_checks.append(Check("event", reactions.late_reads.is_up_to_date))
+    hooks.checks.add(Check(Stage.START, "event", reactions.admits))
+    hooks.checks.add(Check(Stage.SLOT, "event", reactions.late_reads.is_up_to_date))
     hooks.observers.append(Observer("event", reactions.look))
     hooks.entry_observers.append(reactions.late_reads)
     ReactionRequests(context, engine.discarded, reactions).add_requests(hooks.requests)

@@ -13,8 +13,8 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.messages import TaskId
 from protocols.tasks.request_table import ANY_MEMBER, RequestTable
-from protocols.tasks.routing.registers import decoded
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import decoded
 from protocols.wire import CountField, encode
 
 CLAIM_NS = 3600 * SECOND_NS

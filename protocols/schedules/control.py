@@ -26,8 +26,7 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Checks
 from protocols.tasks.messages import ANSWER_LIMIT, PENDING, GivenTaken, MessageGiven, Redirect
-from protocols.tasks.placement.gate import Gate
-from protocols.tasks.placement.pause import WAITS_FOR
+from protocols.tasks.placement.gate import AWAITED_RESUME, Gate
 from protocols.tasks.state.schedule import Schedule, current_schedule, edited, schedule_of, state_of
 from protocols.tasks.state.task import WAITING, Task
 from protocols.wire import encode
@@ -59,7 +58,7 @@ class ScheduleControl:
         """Fire a schedule unless its partition is paused. Return when to look again, or 0."""
         # A new schedule has to claim its name in time, even during a pause.
         if task.account.fired_wall_ns and self._gate.is_paused(task):
-            task.waits_for = WAITS_FOR
+            task.waits_for = AWAITED_RESUME
             return 0
         return self._firing.fire(task, now)
 

@@ -19,6 +19,7 @@ import msgspec
 from mesh.definitions.cron import next_after
 from mesh.definitions.limits import SCHEDULES_PREFIX
 from protocols.errors import Refused
+from protocols.limits.registers import Register, Registers
 from protocols.machine import SECOND_NS, Now
 from protocols.majority_clock import DOUBT_NS
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
@@ -27,7 +28,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.messages import ANY_PARTITION
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.routing.registers import Register, Registers, decoded
+from protocols.tasks.rows.tables import decoded
 from protocols.tasks.state.schedule import Schedule, current_schedule, state_of
 from protocols.tasks.state.task import FAILED, UNFINISHED, Task
 from protocols.wire import encode

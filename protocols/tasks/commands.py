@@ -80,18 +80,6 @@ class LookUpTask(msgspec.Struct, frozen=True):
     task: str
 
 
-class SwapRegister(msgspec.Struct, frozen=True):
-    """Compare-and-swap a register from `expected` to `wanted`; answered by `RegisterSwapped`.
-
-    None means that there is no value. If the two are equal, the register is only read.
-    """
-
-    request: int
-    key: str
-    expected: bytes | None
-    wanted: bytes | None
-
-
 class AskAboutRun(msgspec.Struct, frozen=True):
     """Ask the leader of a run to show, export, move or fork it; answered by `RunAnswered`."""
 

@@ -4,27 +4,27 @@ Only a feature's `feature.py` gets this object. It builds the feature's parts, g
 of the engine that it uses, and adds their methods to `context.hooks`.
 """
 
+import random
 from dataclasses import dataclass
 
 from protocols.board_view import BoardView
 from protocols.identity import Keyring
 from protocols.tasks.channels import Channels
 from protocols.tasks.context import ClientContext, LeaderContext
+from protocols.tasks.dispatch.loops import Loops
 from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.expiry.discarded import DiscardedRows
 from protocols.tasks.expiry.values import ExpiringValues
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
-from protocols.tasks.limits.budgets import Budgets
-from protocols.tasks.limits.extras import ExtraCosts
 from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.placement.work_announcements import Announcements
-from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.timers import Timers
@@ -40,6 +40,7 @@ class Engine:
         context: That of the leader's parts, whose effects wait for commits.
         clients: That of the parts that send requests to leaders.
         board: Reads this peer's copy of the blackboard, if it has one.
+        boot: How often this peer has started.
     """
 
     context: LeaderContext
@@ -49,12 +50,10 @@ class Engine:
     pools: Pools
     outcomes: Outcomes
     timers: Timers
-    budgets: Budgets
     reasons: WaitReasons
     announcements: Announcements
     watches: ResultWatches
     submissions: Submissions
-    registers: Registers
     clients: ClientContext
     board: BoardView | None
     attempts: Attempts
@@ -66,4 +65,7 @@ class Engine:
     versions: Versions
     quoted: QuotedTasks
     expiring: ExpiringValues
-    extras: ExtraCosts
+    delivery_updates: DeliveryUpdates
+    loops: Loops
+    boot: int
+    rng: random.Random

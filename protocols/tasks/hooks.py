@@ -5,7 +5,7 @@ Each feature then adds its own methods, in the order of `protocols/features`, an
 in that order. They must be methods, and not lambdas or functions, because the core is pickled.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
@@ -13,43 +13,50 @@ import msgspec
 from mesh.definitions.topic_format import TopicEvent
 from protocols.machine import Now
 from protocols.tasks.bounds import Amounts, ReactionTerms, SubscriptionTerms
-from protocols.tasks.events import Settled
+from protocols.tasks.check_table import CheckTable
 from protocols.tasks.messages import (
     MessageGiven,
     Operations,
     Outcome,
     PartialAnswer,
     Step,
-    StepTold,
 )
-from protocols.tasks.parts import Part
+from protocols.tasks.parts import GatePart, Part, WorkLists
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.request_table import RequestTable
 from protocols.tasks.skill_specs import KnownSkill
+from protocols.tasks.state.attempt_request import AttemptRequest
 from protocols.tasks.state.quote_holds import QuoteHold
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import Attempt, Task
 from protocols.wire import Message
 
+MOMENTS = COMMITTED, BEFORE_ADVANCE, ENDS_FOLLOWED, SEND, WRITTEN = (
+    "a partition has reported a commit",
+    "the tasks are about to advance",
+    "the ends in `ResultWatches.for_leader` are about to be cleared",
+    "what is meant for other partitions is sent",
+    "the changed rows have been handed to their partitions",
+)
+"""The moments of an input at which chores are done, in their order. See `phases.py`."""
 
-class Check(NamedTuple):
-    """A condition that a task must meet before each attempt.
+
+class Chore(NamedTuple):
+    """Work that a feature does at one of the `MOMENTS` of each input.
 
     Attributes:
-        bound: The field of `Bounds` that is set in the tasks to check. Others pay for no call.
-        admits: Returns whether the task may go on. If not, it has ended the task, or it has set
-            `waits_for` and calls `Gate.recheck` when the wait may be over.
+        work: While all of these are empty, the chore is left out. See `parts.py`.
     """
 
-    bound: str
-    admits: Callable[[Task, Now], bool]
+    work: WorkLists
+    do: Callable[[Now], None]
 
 
 class Observer(NamedTuple):
     """Is told when a task has reached the gate or ended, or an attempt at it has ended.
 
     Attributes:
-        bound: The field of `Bounds` that is set in the tasks to observe. Others pay for no call.
+        bound: Says which tasks to observe, as in a `Check`.
         look: Compares the task with what is recorded. One call may stand for several changes, or
             for none.
     """
@@ -152,22 +159,6 @@ class StandIns(Protocol):
         """Cancel a turn whose caller has left, once no other call waits for it."""
 
 
-class TurnPayments(Protocol):
-    """Carries the requests of budgets between a turn and the caller's run that pays for it."""
-
-    def reserve(self, turn: Task, total: Amounts) -> None:
-        """Ask the caller to reserve `total` for a turn in all."""
-
-    def deny(self, stand_in: Task, why: str) -> None:
-        """Tell a turn that what it has asked for cannot be reserved."""
-
-    def give_back(self, turn: Task) -> None:
-        """Free what the caller has reserved, and a turn no longer needs."""
-
-    def ask_for_registers(self, turn: Task) -> None:
-        """Ask the caller to share its budgets with a turn's voters and chains."""
-
-
 class TurnMemory(Protocol):
     """Gives an attempt at a turn its actor's memory, and takes the changes that come back."""
 
@@ -207,16 +198,14 @@ class Hooks:
         """The parts with timers, invariants or expiring rows. They wake before the gate does."""
         self.client_parts: list[Part] = []
         """The parts that send requests to leaders. They wake after all of the leader's parts."""
+        self.gate_parts: list[GatePart] = []
+        """The parts with timers that work in the rounds of the gate."""
+        self.chores: dict[str, list[Chore]] = {moment: [] for moment in MOMENTS}
+        """What else is done for an input, by its moment."""
         self.role_proofs: list[Callable[[bytes, str, Now], bool]] = []
         """Each says whether the proof that comes with an answer to a question shows a role."""
-        self.early_checks: list[Check] = []
-        """These run first at the gate, also for a task whose start time has not come."""
-        self.checks: list[Check] = []
-        """These run at the gate once a task's start time has come, before pauses and limits."""
-        self.late_checks: list[Check] = []
-        """These run once its version and input are settled too, so they may take a lock."""
-        self.slot_checks: list[Check] = []
-        """These run when a queued task is offered a slot. One that fails goes back to the gate."""
+        self.checks = CheckTable()
+        """The conditions that a task must meet before each attempt."""
         self.observers: list[Observer] = []
         """These run before the checks, because ends decide whether waiting tasks can start."""
         self.meters: list[Meter] = []
@@ -225,13 +214,11 @@ class Hooks:
         """These get what workers report about the blackboard."""
         self.sources: list[DeliverySource] = []
         """These create their tasks after the ends of others are known, and before the checks."""
-        self.followed_ends: list[Callable[[Sequence[Settled], Now], None]] = []
-        """Each gets the ends of the tasks, in any partition, that this leader follows."""
         self.skills: dict[str, BuiltInSkill] = {}
         """The built-in skills, by name."""
         self.steps: dict[str, Callable[[Task, Step, Operations, Now], StepSnapshot]] = {}
         """By kind, who carries out a step in the commit that records it, and returns the record."""
-        self.reads: dict[str, Callable[[Task, Step, Now], StepTold]] = {}
+        self.attempt_requests: dict[str, Callable[[AttemptRequest, Now], None]] = {}
         """By kind, who answers an attempt's request that is not recorded as a step."""
         self.waits: dict[str, Callable[[Task, StepSnapshot, Now], None]] = {}
         """By kind, who ends a workflow's open step. It is told again at every new leader."""
@@ -241,7 +228,5 @@ class Hooks:
         """Each is told when a commit changes the rows of a chain."""
         self.stand_ins: list[StandIns] = []
         """These connect calls with the turns of actors."""
-        self.turn_payments: list[TurnPayments] = []
-        """These let turns spend from the budgets of their callers."""
         self.memories: list[TurnMemory] = []
         """These carry an actor's memory to and from the attempts at its turns."""

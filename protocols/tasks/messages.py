@@ -29,12 +29,9 @@ from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.sources import SourcesField
 from protocols.tasks.bounds import (
     ActorPrefixes,
-    Amount,
     Amounts,
-    Bills,
     Budget,
     CauseField,
-    Duration,
     Messaged,
     TokenLimits,
     Written,
@@ -1629,108 +1626,7 @@ class ChannelAck(Message, frozen=True, array_like=True, tag="tasks.channel-ack")
     position: ChannelPosition
 
 
-# Between a peer and the leader of a register's partition: see `limits/`.
-
-RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
-REGISTER_BYTES = 8 * 1024
-RegisterValue = Annotated[bytes, msgspec.Meta(max_length=REGISTER_BYTES)]
-
-
-class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted"):
-    """Compare-and-swap a register from `expected` to `wanted`. None means that it has no row.
-
-    `writer` is a random id, and each writer numbers its swaps, so that a duplicate is recognised.
-    """
-
-    writer: CountField
-    number: CountField
-    key: RegisterKey
-    expected: RegisterValue | None
-    wanted: RegisterValue | None
-    change: Annotated[bytes, msgspec.Meta(max_length=1024 * 1024)] = b""
-    """For a budget, an encoded `limits.balances.Change`, which replaces `wanted`."""
-    is_blind: bool = False
-    """The change is made whatever the register holds."""
-
-
-class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer"):
-    """Whether a swap was made, what the register held after it, and the partition's time."""
-
-    writer: CountField
-    number: CountField
-    is_made: bool
-    value: RegisterValue | None
-    time_ms: Amount
-    verdicts: Annotated[bytes, msgspec.Meta(max_length=1024 * 1024)] = b""
-    """What has become of the draws in a change."""
-
-
-class SpendingReport(Message, frozen=True, array_like=True, tag="tasks.spending-report"):
-    """Reports a voter's or a posted chain's run's total spending to the task that pays for it.
-
-    See `limits/spending_reports.py`.
-
-    Attributes:
-        spender: Identifies that task.
-        payer: The task whose account is charged.
-        totals: What limits count for it, and the unbilled part. `known` was acknowledged before.
-        bills: For a voter, the principals and the posted chains whose bills the receiver adds to.
-        extras: Its extras, if it has any, and the part of them that was acknowledged before.
-    """
-
-    partition: PartitionField
-    spender: NameField
-    payer: TaskId
-    totals: tuple[Amounts, Amounts]
-    known: tuple[Amounts, Amounts]
-    bills: Bills | None
-    extras: tuple[Extras, Extras] | None = None
-
-
-class SpendingAck(Message, frozen=True, array_like=True, tag="tasks.spending-ack"):
-    """The answer to `SpendingReport`: these totals are committed.
-
-    If `totals` is None, the payer is stored in the other partition that `partition` names.
-    """
-
-    partition: PartitionField
-    spender: NameField
-    totals: tuple[Amounts, Amounts] | None
-    extras: Extras | None = None
-
-
-class PermitsWanted(Message, frozen=True, array_like=True, tag="tasks.permits-wanted"):
-    """Asks a leader to update its partitions' counts of permits under one concurrency limit.
-
-    The counts are in the limit's register. `scope` identifies the limit.
-    """
-
-    scope: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
-
-
-# Between any two peers, leaders or not: `limits/cache.py`, `worker/streams.py`.
-
-
-class CacheWanted(Message, frozen=True, array_like=True, tag="tasks.cache-wanted"):
-    """Asks whether a peer has or is computing a call's result. If not, the sender computes it."""
-
-    key: DigestField
-    round: CountField
-
-
-class CacheTold(Message, frozen=True, array_like=True, tag="tasks.cache-told"):
-    """The answer to `CacheWanted`: wait (`is_busy`), a result valid for `left_ms`, or neither."""
-
-    key: DigestField
-    round: CountField
-    is_busy: bool = False
-    left_ms: Duration = 0
-    value: msgspec.Raw = NIL
-    confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
-    source: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    """The task that has computed the result."""
-    sources: SourcesField = ()
-    """The parties that the result relies on, if a voter's call has computed it."""
+# Between any two peers, leaders or not: `worker/streams.py`.
 
 
 class PartsWanted(Message, frozen=True, array_like=True, tag="tasks.parts-wanted"):
@@ -1837,12 +1733,9 @@ AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
 FROM_LEADERS = (
     PausesTold,
-    PermitsWanted,
     ClaimKeys,
     ClaimsUnused,
     VerifyClaims,
-    SpendingAck,
-    SwapAnswer,
     ChannelBatch,
     ChannelAck,
 )
@@ -1856,10 +1749,10 @@ KINDS = (
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
-    CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
-    MoveJobs, JobMoved, SpentLate, SpentLateAck, SpendingReport, SpendingAck, FeedbackWanted,
-    Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
-    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
+    PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
+    MoveJobs, JobMoved, SpentLate, SpentLateAck, FeedbackWanted,
+    Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
+    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck, WorkReady, PostAnnounced,
     PartsElsewhere,
 )  # fmt: skip

@@ -31,7 +31,8 @@ Invariants:
         before its `due`, and it never replaces a work list with another object.
 """
 
-from collections.abc import Callable, Sized
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence, Sized
 from itertools import compress
 from operator import is_
 
@@ -104,6 +105,12 @@ class Part:
     def leadership_ended(self, partition: int) -> None:
         """Handle this peer losing a partition's leadership, just before its tasks are unloaded."""
 
+    def tasks_replicated(self, ids: Sequence[str]) -> None:
+        """Handle the move of tasks from the local store into a partition that is led here."""
+
+    def results_erased(self, keys: Sequence[bytes]) -> None:
+        """Drop the copies of the results with these keys (`state/cache_keys.py`)."""
+
 
 class TimedPart(Part):
     """A component of the tasks machine that stores the time of its next wake-up in `due`.
@@ -117,6 +124,24 @@ class TimedPart(Part):
     def work_lists(self) -> WorkLists:
         """Return no work lists, because `due` alone says when this part has work."""
         return ()
+
+
+class GatePart(TimedPart, ABC):
+    """A part whose timed work may let tasks pass the gate, and is done in the gate's rounds.
+
+    A round (`dispatch/gate_rounds.py`) runs when a task was touched, or when any such part is due.
+    """
+
+    @abstractmethod
+    def before_observers(self, now: Now) -> None:
+        """Touch the tasks whose wait is over."""
+
+    def before_checks(self, now: Now) -> None:
+        """Hand on what the observers have freed."""
+
+    @abstractmethod
+    def after_rounds(self, now: Now) -> None:
+        """Finish the work of this input's rounds, and set `due`."""
 
 
 class Parts:
@@ -227,3 +252,13 @@ class Parts:
         """Announce that this peer no longer leads a partition."""
         for part in self._with["leadership_ended"]:
             part.leadership_ended(partition)
+
+    def tasks_replicated(self, ids: Sequence[str]) -> None:
+        """Announce that tasks have moved from the local store into a partition that is led here."""
+        for part in self._with["tasks_replicated"]:
+            part.tasks_replicated(ids)
+
+    def results_erased(self, keys: Sequence[bytes]) -> None:
+        """Announce that the results with these keys must no longer be used."""
+        for part in self._with["results_erased"]:
+            part.results_erased(keys)

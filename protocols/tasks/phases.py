@@ -9,7 +9,7 @@ The machine works in this order:
 
 1. It sends the clients' submissions that are due.
 2. It pages in the tasks whose turn or time has come.
-3. It advances tasks: it expires them, passes ends on to callers and descendants, applies limits,
+3. It advances tasks: it expires them, passes ends on to callers and descendants, runs the checks,
    reports results, and assigns queued tasks to slots.
 4. It moves tasks from the local store into their partitions, and advances them again.
 5. It sends what is meant for other partitions.
@@ -25,18 +25,16 @@ from protocols.effects import Effect, Emit
 from protocols.machine import Now
 from protocols.tasks.channels import Channels
 from protocols.tasks.dispatch.dispatcher import Dispatcher
+from protocols.tasks.dispatch.gate_rounds import GateRounds
 from protocols.tasks.dispatch.kept_calls import KeptCalls
 from protocols.tasks.events import Drained
-from protocols.tasks.hooks import Hooks
+from protocols.tasks.hooks import BEFORE_ADVANCE, ENDS_FOLLOWED, SEND, WRITTEN, Hooks
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
-from protocols.tasks.limits.gatekeeper import Gatekeeper
-from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.limits.spending_reports import SpendingReports
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion
@@ -44,6 +42,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Parts
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
@@ -70,6 +69,7 @@ class Phases:
     """The order of the work that follows every input, and the parts that do this work."""
 
     hooks: Hooks
+    parts: Parts
     # The leader's side.
     interrupted: InterruptedCalls
     pager: Pager
@@ -81,9 +81,7 @@ class Phases:
     shared: SharedChildren
     consequences: Consequences
     gate: Gate
-    gatekeeper: Gatekeeper
-    settlements: UncommittedSettlements
-    reports: SpendingReports
+    rounds: GateRounds
     open_steps: OpenSteps
     replies: StepReplies
     outcomes: Outcomes
@@ -117,7 +115,7 @@ class Phases:
 
     def finish_input(self, now: Now) -> tuple[Effect, ...]:
         """Run all phases after an input, and return the effects that need not wait for a commit."""
-        mono, watches = now.monotonic_ns, self.watches
+        mono, watches, chores = now.monotonic_ns, self.watches, self.hooks.chores
 
         # 1. Submit what this peer's clients are still waiting to have accepted.
         if watches.lost:
@@ -135,8 +133,9 @@ class Phases:
             self.pager.page_in(now)
 
         # 3. Advance the tasks as far as they can go.
-        if any(self.reports.work):
-            self.reports.enter(now)
+        for work, do in chores[BEFORE_ADVANCE]:
+            if any(work):
+                do(now)
         self._advance(now)
 
         # 4. Move tasks from the local store into their partitions, which may let them go further.
@@ -145,7 +144,7 @@ class Phases:
         while self.promotion.has_moved:
             self.unloading.leave(frozen)
             self.gate.recheck(moved := self.promotion.moved_here())
-            self.gatekeeper.replicated(moved)
+            self.parts.tasks_replicated([task.id for task in moved])
             self.kept_calls.let_out(moved)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)
@@ -155,8 +154,9 @@ class Phases:
             frozen = self.promotion.move(now)
 
         # 5. Send what is meant for other partitions.
-        if any(self.reports.work):
-            self.reports.send(mono)
+        for work, do in chores[SEND]:
+            if any(work):
+                do(now)
         if any(self.claims.work) or self.claims.due <= mono:
             self.claims.finish_input(mono)
         if any(self.channels.work) and self.channels.deadline() <= mono:
@@ -166,8 +166,9 @@ class Phases:
         if is_paging or written or any(self.partitions.work) or self.backlog.turned_away:
             self.pager.page_out(written + self.partitions.write(), now)
             self.partitions.commit(now)
-        if any(self.settlements.work):
-            self.settlements.written()
+        for work, do in chores[WRITTEN]:
+            if any(work):
+                do(now)
 
         # 7. Keep track of the attempts and tasks that have left.
         if self.liveness.due == NEVER:
@@ -214,8 +215,9 @@ class Phases:
         if any(self.strays.work):
             self.strays.finish_input()
         if any(self.shared.work):
-            for note_ends in self.hooks.followed_ends:
-                note_ends(self.watches.for_leader, now)
+            for work, do in self.hooks.chores[ENDS_FOLLOWED]:
+                if any(work):
+                    do(now)
             self.shared.finish_input(now)
         if any(self.consequences.work):
             self.consequences.follow(now)
@@ -223,12 +225,14 @@ class Phases:
             if source.due <= mono:
                 source.follow(now)
 
-        # 3c. Admit the tasks that their limits and actors allow.
+        # 3c. Let the tasks that pass their checks out of the gate.
         if self.exclusion.admitted:
             pools, self.exclusion.admitted = self.exclusion.admitted, {}
             self.versions.review(pools, now)
-        gatekeeper = self.gatekeeper
-        if gatekeeper.due <= mono or (any(gatekeeper.work) and gatekeeper.deadline() <= mono):
+        is_due = bool(self.gate.touched)
+        for part in self.hooks.gate_parts:
+            is_due = is_due or part.due <= mono or (any(part.work) and part.deadline() <= mono)
+        if is_due:
             self._admit(now)
 
         # 3d. Report the steps and tasks that have ended.
@@ -244,16 +248,16 @@ class Phases:
             self.exclusion.finish_input(now)
 
     def _admit(self, now: Now) -> None:
-        """Enforce limits until nothing changes: a task's end can bring others to the gate."""
+        """Run rounds until nothing changes: a task's end can bring others to the gate."""
         while True:
-            self.gatekeeper.follow(now)
+            self.rounds.run(now)
             self.consequences.follow(now)
             for source in self.hooks.sources:
                 if source.due <= now.monotonic_ns:
                     source.follow(now)
             if not self.gate.touched:
                 break
-        self.gatekeeper.finish_input(now)
+        self.rounds.finish(now)
 
     def _tell_ended(self) -> None:
         for partition in sorted(self.outcomes.unreported):

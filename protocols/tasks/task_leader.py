@@ -14,8 +14,11 @@ from protocols.machine import Now
 from protocols.tasks.channels import Channels
 from protocols.tasks.context import Context, RunsAge
 from protocols.tasks.dispatch.dispatcher import Dispatcher
+from protocols.tasks.dispatch.gate_rounds import GateRounds
 from protocols.tasks.dispatch.kept_calls import KeptCalls
+from protocols.tasks.dispatch.loops import Loops
 from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
+from protocols.tasks.dispatch.readiness import Readiness
 from protocols.tasks.dispatch.standing_prices import StandingPrices
 from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.expiry.discarded import DiscardedRows
@@ -24,7 +27,6 @@ from protocols.tasks.handlers.engine_requests import EngineRequests
 from protocols.tasks.handlers.forwarded_submissions import ForwardedSubmissions
 from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
-from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
 from protocols.tasks.hooks import Hooks
 from protocols.tasks.ids import Ids
@@ -44,23 +46,12 @@ from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
-from protocols.tasks.limits.budgets import Budgets
-from protocols.tasks.limits.cache import Cache
-from protocols.tasks.limits.extras import ExtraCosts
-from protocols.tasks.limits.gatekeeper import Gatekeeper
-from protocols.tasks.limits.ledger import Ledger
-from protocols.tasks.limits.metering import Metering
-from protocols.tasks.limits.permits import Permits
-from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.limits.shared_budgets import SharedBudgets
-from protocols.tasks.limits.spending_reports import SpendingReports
-from protocols.tasks.limits.subtotals import Subtotals
 from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.local_tasks import LocalTasks
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.local_store.shelves import Shelves
-from protocols.tasks.messages import Outcome, SpentLate
+from protocols.tasks.messages import Outcome
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
 from protocols.tasks.operations.feedback import Feedback
@@ -96,7 +87,6 @@ from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.placement.work_announcements import Announcements
 from protocols.tasks.routing.leaders import Leaders
-from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -135,7 +125,6 @@ class TaskLeader:
         catalogue: Catalogue,
         leaders: Leaders,
         watches: ResultWatches,
-        cache: Cache,
         compile_schema: Compile,
         rng: random.Random,
         may_submit: Callable[[str], bool],
@@ -222,29 +211,16 @@ class TaskLeader:
         self.consequences = Consequences(
             context, outcomes, open_steps, self.stopping, withdrawals, local, fork_groups, gate
         )
-        self.settlements = UncommittedSettlements(context)
-        subtotals = Subtotals(context)
-        self.registers = registers = Registers(leaders, rng, outbox)
-        delivery_updates = DeliveryUpdates(context, self.versions, self.attempts)
-        ledger = Ledger(context, gate, local)
-        self.reports = SpendingReports(context, gate, ledger, expiring)
-        self.budgets = Budgets(
-            context, gate, registers, self.settlements, subtotals, self.attempts, self.submissions,
-            local, ledger, SharedBudgets(context, gate, expiring),
-        )  # fmt: skip
-        self.extras = ExtraCosts(context, gate, ledger, registers, outcomes)
-        metering = Metering(context, self.budgets, self.extras)
-        hooks.meters.append(metering)
-        hooks.messages[SpentLate] = metering.spent_late
-        permits = Permits(context, local, gate, registers)
-        self.gatekeeper = Gatekeeper(
-            context, local, pools, gate, outcomes, registers, self.budgets, self.extras,
-            self.settlements, subtotals, cache, self.versions, delivery_updates, permits,
-            self.kept_calls, staying_costs,
-        )  # fmt: skip
-        self.register_rows = RegisterRows(context, expiring, self.gatekeeper)
+        self.delivery_updates = deliveries = DeliveryUpdates(context, self.versions, self.attempts)
+        self.loops = loops = Loops(pools, gate, outcomes)
+        readiness = Readiness(
+            context, local, pools, gate, outcomes, deliveries, self.kept_calls, loops
+        )
+        readiness.add_checks(hooks.checks)
+        hooks.gate_parts.append(readiness)
+        self.rounds = GateRounds(context, gate, self.versions, loops, staying_costs)
         forks = Forks(context, self.submissions, fork_groups)
-        self.run_requests = RunRequests(context, self.versions, open_steps, forks, delivery_updates)
+        self.run_requests = RunRequests(context, self.versions, open_steps, forks, deliveries)
         self.shared = SharedChildren(context, outcomes, self.stopping, watches)
         self.claims = KeyClaims(context, ids, self.shared, rng)
         self.admission = LocalAdmission(
@@ -256,7 +232,7 @@ class TaskLeader:
         worker_versions = WorkerVersions(self.attempts, outcomes, self.versions)
         self.step_requests = StepRequests(
             context, outcomes, self.submissions, open_steps, withdrawals, replies, self.claims,
-            local, self.gatekeeper, fork_groups, worker_versions, readoption, self.attempts,
+            local, fork_groups, worker_versions, readoption, self.attempts,
         )  # fmt: skip
         self.resumption = Resumption(
             context, gate, outcomes, self.attempts, self.submissions, self.stopping, local,
@@ -302,17 +278,16 @@ class TaskLeader:
 
         self.first_parts: tuple[Part, ...] = (
             absent, self.quoted, price_book, self.prices, self.records, self.task_timers,
-            open_steps, self.step_requests, self.register_rows, fork_groups, self.liveness, store,
+            open_steps, self.step_requests, fork_groups, self.liveness, store,
             local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
             self.indexer, discarded, expiring, self.versions,
         )  # fmt: skip
         """The parts that are notified before those of the features, in this order."""
         self.last_parts: tuple[Part, ...] = (
             exclusion, self.stopping, promotion, self.interrupted, self.consequences,
-            self.gatekeeper, gate.space, self.pause_replication, subtotals, self.settlements,
-            self.watchers, replies, self.questions, partitions, self.backlog, self.dispatcher,
-            self.claims, self.channels, permits, store.adoptions, outbox, self.shared, self.strays,
-            self.reports, self.kept_calls,
+            self.rounds, gate.space, self.pause_replication, self.watchers, replies, self.questions,
+            partitions, self.backlog, self.dispatcher, self.claims, self.channels, store.adoptions,
+            outbox, self.shared, self.strays, self.kept_calls,
         )  # fmt: skip
         """Those that are notified after them."""
 

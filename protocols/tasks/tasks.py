@@ -60,7 +60,7 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.failover import Failover
 from protocols.tasks.handlers.ended_runs import EndedRuns
-from protocols.tasks.limits.cache import Cache
+from protocols.tasks.hooks import COMMITTED
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.promotion import open_voter_above
 from protocols.tasks.local_store.replay import JournalReplay
@@ -181,11 +181,10 @@ class Tasks(Generic[F]):
             me, boot, parameters, outbox, self._step_client, copy, board, self._agent_breakers
         )
         self._quoting = Quoting(boot, parameters.runs_age_ns, self._worker, outbox)
-        self._cache = Cache(me, boot, catalogue, leaders, outbox)
         self._leader = leader = TaskLeader(
-            keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
-            compile_schema, rng, self._may_submit,
-            CommitOutbox(boot, outbox.forsaken, outbox.lags), standby_has, version, board,
+            keyring, trust, boot, parameters, catalogue, leaders, watches, compile_schema, rng,
+            self._may_submit, CommitOutbox(boot, outbox.forsaken, outbox.lags), standby_has,
+            version, board,
         )  # fmt: skip
         self._store = store = leader.store
         self._hooks = leader.context.hooks
@@ -212,28 +211,29 @@ class Tasks(Generic[F]):
         self._late_costs = LateCosts(catalogue, leaders, outbox)
         engine = Engine(
             context=context, keyring=keyring, trust=trust, gate=leader.gate, pools=leader.pools,
-            outcomes=leader.outcomes, timers=leader.timers, budgets=leader.budgets,
-            reasons=leader.reasons, announcements=leader.announcements, watches=watches,
-            submissions=leader.submissions, registers=leader.registers, clients=clients,
-            board=board, attempts=leader.attempts, stopping=leader.stopping,
+            outcomes=leader.outcomes, timers=leader.timers, reasons=leader.reasons,
+            announcements=leader.announcements, watches=watches, submissions=leader.submissions,
+            clients=clients, board=board, attempts=leader.attempts, stopping=leader.stopping,
             open_steps=leader.open_steps, local=leader.local, discarded=leader.discarded,
             channels=leader.channels, versions=leader.versions, quoted=leader.quoted,
-            expiring=leader.expiring, extras=leader.extras,
+            expiring=leader.expiring, delivery_updates=leader.delivery_updates, loops=leader.loops,
+            boot=boot, rng=rng,
         )  # fmt: skip
         self.features = attach_features(engine)
+        hooks = context.hooks
         self._parts.register(
-            catalogue, self._worker, self._failover, *leader.first_parts, *context.hooks.parts,
-            *leader.last_parts, self._board_claims, self._step_client, self._cache, self._streams,
-            leaders, watches, self._lookups, self._requests, self._surveys, self._submissions,
-            self._imports, self._quoting, *context.hooks.client_parts, self._late_costs,
+            catalogue, self._worker, self._failover, *leader.first_parts, *hooks.parts,
+            *hooks.gate_parts, *leader.last_parts, self._board_claims, self._step_client,
+            self._streams, leaders, watches, self._lookups, self._requests, self._surveys,
+            self._submissions, self._imports, self._quoting, *hooks.client_parts, self._late_costs,
             self._agent_breakers,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
-            consequences=leader.consequences, reports=leader.reports, hooks=context.hooks,
-            gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
+            consequences=leader.consequences, hooks=hooks, parts=self._parts,
+            gate=leader.gate, rounds=leader.rounds,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher, exclusion=leader.exclusion,
             promotion=leader.promotion, versions=leader.versions, unloading=leader.unloading,
@@ -807,8 +807,7 @@ class Tasks(Generic[F]):
 
     def _on_erased(self, link: bytes, message: messages.TasksErased, now: Now) -> None:
         self._worker.erased(link, message.tasks)
-        for key in message.cached:
-            self._cache.forget(key)
+        self._parts.results_erased(message.cached)
 
     # Partitions and their leaders.
 
@@ -838,7 +837,9 @@ class Tasks(Generic[F]):
         )
         self._leaders.confirmed(self._me, command.partition, now.monotonic_ns)
         self._leader.promotion.committed(command.partition)
-        self._leader.settlements.committed(command.partition)
+        for work, do in self._hooks.chores[COMMITTED]:
+            if any(work):
+                do(now)
         if (led := self._leader.partitions.by_number.get(command.partition)) is not None:
             led.rows.release()
         self._failover.load_postponed(now)
@@ -889,9 +890,6 @@ class Tasks(Generic[F]):
         commands.AwaitWrites: lambda self, command, now: self._worker.await_writes(command, now),
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
         commands.LeaseTold: lambda self, command, now: self._leader.attempts.lease_told(
-            command, now
-        ),
-        commands.SwapRegister: lambda self, command, now: self._leader.gatekeeper.swap(
             command, now
         ),
         commands.AddPart: lambda self, command, now: self._streams.add(command, now.monotonic_ns),
@@ -955,10 +953,6 @@ class Tasks(Generic[F]):
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
         messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
-        messages.SpendingReport: lambda of, link, message, now: of.reports.received(
-            link, message, now
-        ),
-        messages.SpendingAck: lambda of, link, message, now: of.reports.acknowledged(link, message),
         messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),
@@ -984,11 +978,6 @@ class Tasks(Generic[F]):
         messages.PausesStored: lambda of, link, message, now: of.pause_replication.stored(
             link, message
         ),
-        messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
-            link, message, now
-        ),
-        messages.PermitsWanted: lambda of, link, message, now: of.gatekeeper.called(message),
-        messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
         messages.ChannelAck: lambda of, link, message, now: of.channels.acknowledged(
             link, message, now.monotonic_ns
         ),
@@ -1082,12 +1071,6 @@ class Tasks(Generic[F]):
             link, message, now.monotonic_ns
         ),
         messages.TasksEnded: lambda self, link, message, now: self._watches.told(
-            link, message, now.monotonic_ns
-        ),
-        messages.CacheWanted: lambda self, link, message, now: self._cache.wanted(
-            link, message, now.monotonic_ns
-        ),
-        messages.CacheTold: lambda self, link, message, now: self._cache.told(
             link, message, now.monotonic_ns
         ),
         messages.PartsWanted: lambda self, link, message, now: self._streams.wanted(

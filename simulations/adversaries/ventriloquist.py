@@ -3,7 +3,8 @@
 import msgspec
 from msgspec.structs import replace
 
-from protocols.tasks.messages import CacheTold, Results, TasksEnded
+from protocols.limits.messages import CacheTold
+from protocols.tasks.messages import Results, TasksEnded
 from protocols.wire import encode
 from simulations.world.adversary import Adversary
 from simulations.world.peer import SimulatedPeer

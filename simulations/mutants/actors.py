@@ -4,10 +4,10 @@ from typing import Any
 from unittest.mock import patch
 
 from protocols.actors.mailboxes import Mailboxes
+from protocols.limits.budgets import Budgets
 from protocols.tasks.bounds import Address
 from protocols.tasks.channels import Channels
 from protocols.tasks.lifecycle import submission
-from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.rows.actor_rows import ActorRows
 from protocols.tasks.state.task import Task

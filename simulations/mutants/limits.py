@@ -2,8 +2,8 @@
 
 from unittest.mock import patch
 
-from protocols.tasks.limits import rates
-from protocols.tasks.limits.permits import Permits
+from protocols.limits import rates
+from protocols.limits.permits import Permits
 from simulations.mutants.patches import Mutant, nothing
 
 LIMIT_MUTANTS = (

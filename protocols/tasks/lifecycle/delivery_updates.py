@@ -39,15 +39,14 @@ class DeliveryUpdates:
         self._versions = versions
         self._attempts = attempts
 
-    def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
+    def admits(self, task: Task, now: Now) -> bool:
         """Return whether a delivery may pass the gate.
 
         A task that is not tied to a version yet moves to its skill's newest one, and becomes a dead
         letter if its input does not fit.
         """
-        if not follows_deployments(task):
+        if (event := task.bounds.event) is None or not follows_deployments(task):
             return True
-        event = task.bounds.event or event  # A reaction's task may have taken a newer state.
         self._versions.follow_deployment(task, now)
         known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
         if known is None:

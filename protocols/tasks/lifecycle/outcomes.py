@@ -490,7 +490,7 @@ class Outcomes:
     def wait_for_shared(self, task: Task) -> None:
         """Make a stand-in wait, outside any queue, for the task that it represents to end."""
         if task.bounds.turn is not None:
-            self._gate.enter(task)  # The gatekeeper has it sent to its actor.
+            self._gate.enter(task)  # A check has it sent to its actor.
             return
         transitions.delay(task)
         self.stand_ins.append(task)

@@ -758,7 +758,7 @@ class Checks:
         return own if parent is None else extended(parent.envelope.vector, own)
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
-        """Return a task's limits, or None if it has none; the gatekeeper then never sees it."""
+        """Return a task's limits, or None if it has none; it then does not wait at the gate."""
         parent = self._store.tasks.get(spec.parent)
         above = UNBOUND
         if parent is not None and parent.envelope.bounds is not None:

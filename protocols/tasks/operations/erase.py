@@ -31,7 +31,6 @@ from protocols.majority_clock import DOUBT_NS
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import LOCAL, drawn_hint
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.limits.cache import kept_key, key_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -47,6 +46,7 @@ from protocols.tasks.paging.idle import IdleTasks
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.bills import is_voting, owes_report
+from protocols.tasks.state.cache_keys import kept_key, key_of
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import PARTLY_ERASED
 from protocols.tasks.state.task import UNFINISHED, Task, children_apart, steps_of, weight_of

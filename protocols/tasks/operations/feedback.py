@@ -21,7 +21,6 @@ from protocols.tasks.causes import decode_cause, owner_in
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import ScoreCommitted
 from protocols.tasks.lifecycle.blame import claim_in
-from protocols.tasks.limits.cache import kept_key, key_of
 from protocols.tasks.messages import (
     CALL,
     NIL,
@@ -37,6 +36,7 @@ from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.tallies import SCORED
 from protocols.tasks.state.bills import is_voting
+from protocols.tasks.state.cache_keys import kept_key, key_of
 from protocols.tasks.state.effects import has_voted
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task, steps_of

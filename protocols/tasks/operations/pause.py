@@ -53,9 +53,9 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import PausesRecorded
 from protocols.tasks.request_table import ANY_MEMBER, Administrator, RequestTable
-from protocols.tasks.routing.registers import decoded
 from protocols.tasks.routing.resender import Pace, Request, Resender
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import decoded
 from protocols.wire import CountField, encode
 
 HOME = 0

@@ -52,5 +52,5 @@ class Unloading:
                 self._pools.touch(pool_of(task))
             self._store.leave(task)
             if task.envelope.bounds is None and not task.attempts:
-                self._gate.forget(task)  # The gatekeeper has nothing to release.
+                self._gate.forget(task)  # The observers have nothing to release.
             self._idle.forget(task)

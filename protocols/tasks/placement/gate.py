@@ -1,7 +1,7 @@
 """The gate, where tasks with bounds wait before they are queued, so that waiting takes no slot.
 
 The gate only records which tasks have arrived, left or changed. At the end of the step,
-`limits/gatekeeper.py` checks those tasks and admits them. Most tasks have no bounds and pass at
+`dispatch/gate_rounds.py` checks those tasks and admits them. Most tasks have no bounds and pass at
 once, unless their queue is so long that they have to wait on disk (`backlog.py`).
 
 Invariants:
@@ -17,10 +17,10 @@ import msgspec
 
 from mesh.definitions.limits import VOTER_PRINCIPAL
 from protocols.machine import Now
-from protocols.tasks.bounds import UNUSED, SkillTerms
+from protocols.tasks.bounds import UNUSED
+from protocols.tasks.check_table import reader_of
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.events import TaskLimited
-from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.options import Envelope
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement import transitions
@@ -29,12 +29,11 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool, pool_of
 from protocols.tasks.placement.space_hold import SpaceHold
-from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.task import ACCEPTED, UNFINISHED, Task
-from protocols.wire import encode
 
+AWAITED_RESUME = "`mesh restore --resume`"
 _AGE = attrgetter("accepted_wall")
 
 
@@ -47,11 +46,11 @@ def is_voters_call(envelope: Envelope) -> bool:
 
 
 class Gate:
-    """Holds a leader's tasks outside their queues until the gatekeeper has checked their limits.
+    """Holds a leader's tasks outside their queues until they have passed all checks.
 
     Attributes:
         held: The tasks that are waiting here.
-        touched: The tasks that the gatekeeper has to check.
+        touched: The tasks that the next round has to observe, and to check if they are held.
         followed: The tasks that are placed by quotes, and whether each still lacks a bid. When one
             is touched, it is `stirred` too.
         sent_back: The held tasks that were offered a slot before they were within their limits.
@@ -72,7 +71,7 @@ class Gate:
         local: LocalStore,
     ) -> None:
         self.backlog = backlog
-        self._slot_checks = context.hooks.slot_checks
+        self._slot_checks = context.hooks.checks.at_slot
         self._local = local
         self._catalogue = context.catalogue
         self.paused: set[int] = set()
@@ -97,7 +96,7 @@ class Gate:
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
-        """Hold a ready task until the gatekeeper has checked it, or else send it on to its queue.
+        """Hold a ready task until it has been checked, or else send it on to its queue.
 
         A task is held if a limit, a pause, a full disk or a change of version may apply to it, or
         if it is too far back in the backlog. An exclusive task that goes on first awaits its key.
@@ -131,6 +130,12 @@ class Gate:
     def is_paused(self, task: Task) -> bool:
         """Return whether the partition that a task is in, or will be moved to, is paused."""
         return bool(self.paused) and self._local.destination(task) in self.paused
+
+    def awaits_resume(self, task: Task) -> bool:
+        """Return whether a task's partition is paused, and then set what the task waits for."""
+        if is_paused := bool(self.paused) and self.is_paused(task):
+            task.waits_for = AWAITED_RESUME
+        return is_paused
 
     def resume(self, partition: int) -> None:
         """Stop holding tasks for a partition whose pause or leadership has ended."""
@@ -186,7 +191,7 @@ class Gate:
                 self.touched[task] = None
 
     def touch(self, task: Task) -> None:
-        """Have the gatekeeper check a task, as the task or its attempt started, paused or ended.
+        """Have a task observed and checked, as the task or its attempt started, paused or ended.
 
         A task that has no limits and no account, and is not held, needs no check.
         """
@@ -230,7 +235,7 @@ class Gate:
         """Return whether a dequeued task may take a slot now. If not, make it wait again.
 
         It may not if it is paused, may be about to be cancelled or expire, or fails a feature's
-        check, or if it lacks a permit, disk space, a turn under its rate limit or its lease.
+        check, or lacks disk space or its lease, or its booking under a rate limit has expired.
         """
         if self.is_stopping and self._may_be_doomed(task, now):
             self._exclusion.leave(task)
@@ -246,22 +251,18 @@ class Gate:
             self._dirty[pool_of(task)] = None
             return False
         bounds = task.envelope.bounds
-        for bound, admits in () if bounds is None else self._slot_checks:
-            if getattr(bounds, bound) and not admits(task, now):
+        # A skill may have gained a limit since a task without bounds was accepted.
+        for check in self._slot_checks if bounds is not None or self._catalogue.limited else ():
+            applies = not check.bound or (bounds is not None and reader_of(check.bound)(bounds))
+            if applies and not check.admits(task, now):
                 self.take_back(task)
                 self._dirty[pool_of(task)] = None
                 return False
-        if (bounds is not None and bounds.skill.concurrency and task.account.permit is None) or (
-            self._catalogue.limited and self.added_limits(task)
-        ):
-            self.take_back(task)
-            self.sent_back[task] = self._dirty[pool_of(task)] = None
-            return False
         if self.space.exhausted and not self.space.may_start(task, now):
             self.take_back(task)
             self._dirty[pool_of(task)] = None
             return False
-        # The start of an actor's turn concerns the gatekeeper only if it is metered.
+        # The start of an actor's turn concerns the observers only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):
             self.touched[task] = None
             if self.turn_ends.get(task, NEVER) < now.monotonic_ns:
@@ -269,25 +270,6 @@ class Gate:
                 self.enter(task)
                 return False
         return task.envelope.exclusive is None or self._exclusion.may_run(task, now)
-
-    def added_limits(self, task: Task) -> SkillTerms | None:
-        """Return the limits of the newest version of a task's skill, if the task must adopt them.
-
-        That is so if the skill has gained `concurrency` or another `per`. Otherwise return None.
-        """
-        skill, catalogue = task.envelope.skill, self._catalogue
-        if skill not in catalogue.limited or task.account.permit is not None:
-            return None
-        known = catalogue.skill(skill, catalogue.newest(skill) or "")
-        if known is None or (task.envelope.is_workflow and task.is_resuming):
-            return None
-        own, new = task.bounds.skill, known.terms
-        is_added = new.per != own.per or (new.concurrency and not own.concurrency)
-        if not (is_added and new.is_scoped):
-            return None
-        return msgspec.structs.replace(
-            new, cache_ms=own.cache_ms, reserve=own.reserve, repeats=own.repeats
-        )
 
     def _may_be_doomed(self, task: Task, now: Now) -> bool:
         store = self._store
@@ -352,36 +334,3 @@ class Gate:
             if task not in self.touched:
                 assert task.state == ACCEPTED, f"held-aside: it is {task.state}"
                 assert task.is_aside, "held-aside: it is in a queue"
-
-
-class Request:
-    """A running attempt's request to reserve budget, or to book time under a rate limit.
-
-    The worker repeats it until it is answered. It is not recorded as a step.
-    """
-
-    def __init__(self, task: Task, link: bytes, message: StepsWanted, outbox: CommitOutbox) -> None:
-        self.task, self.attempt = task, message.attempt
-        self.key = (task, message.attempt, message.number)
-        (self.step,) = message.steps
-        self._attempt = task.current
-        self._link = link
-        self._outbox = outbox
-
-    @property
-    def is_live(self) -> bool:
-        """Whether the attempt that asked is still the task's current attempt."""
-        return self.task.current is self._attempt
-
-    def answer(self, value: object = None) -> None:
-        """Grant the request, and send `value` to the attempt's worker."""
-        step = self.step
-        told = StepTold(step.place, step.kind, step.label, DONE, msgspec.Raw(encode(value)))
-        self._tell(StepsTold(self.task.id, *self.key[1:], (told,)))
-
-    def refuse(self, kind: str, message: str) -> None:
-        self._tell(StepsTold(self.task.id, *self.key[1:], (), kind, message))
-
-    def _tell(self, told: StepsTold) -> None:
-        self.task.waits_for = ""
-        self._outbox.send_about(self.task, self._link, told)

@@ -11,7 +11,6 @@ from protocols.tasks.rows.partition import Partition
 
 PAUSED = "paused"
 """The name of the register."""
-WAITS_FOR = "`mesh restore --resume`"
 
 
 class PauseRequest(msgspec.Struct, frozen=True, array_like=True, tag="restore.pause"):

@@ -14,9 +14,9 @@ import msgspec
 from mesh.definitions.extra_costs import Unpriced, counts_since, with_counts
 from protocols.tasks.bounds import NOTHING, Amounts, Bills, plus
 from protocols.tasks.chain_messages import Digest
-from protocols.tasks.routing.registers import decoded
 from protocols.tasks.rows.chain_rows import ChainRows
 from protocols.tasks.rows.rows import PartitionRows
+from protocols.tasks.rows.tables import decoded
 from protocols.tasks.state.bills import bills_of
 from protocols.tasks.state.contributions import cost_in
 from protocols.tasks.state.task import Task

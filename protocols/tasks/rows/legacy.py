@@ -6,9 +6,9 @@ C/rID p       what the chain's poster has been charged for it
 
 from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
 from protocols.tasks.causes import origin_in
-from protocols.tasks.routing.registers import decoded
 from protocols.tasks.rows.chain_rows import TASKS, detail_key, is_first_of_run
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import decoded
 from protocols.tasks.state.task import Task
 from protocols.wire import encode
 

@@ -22,6 +22,7 @@ A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 2
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -110,6 +111,15 @@ forward_decoder = msgspec.msgpack.Decoder(Forward)
 staged_decoder = msgspec.msgpack.Decoder(Staged)
 UNREADABLE = UNDECODABLE
 """What decoding a row may raise."""
+T = TypeVar("T")
+
+
+def decoded(value: bytes | None, kind: Any, empty: T) -> T:
+    """Decode a row. Any member may have written it, so an invalid value counts as `empty`."""
+    try:
+        return empty if value is None else msgspec.msgpack.decode(value, type=kind)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        return empty
 
 
 def prefix_of(task: str) -> bytes:

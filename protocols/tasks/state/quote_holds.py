@@ -24,7 +24,7 @@ def hold_number(peer: bytes, call: int) -> int:
 
 
 class QuoteHold:
-    """A quote handler's request to reserve budget, which `Budgets` treats like a `Request`."""
+    """A quote handler's request to reserve budget, which is treated like an attempt's."""
 
     def __init__(
         self, task: Task, link: bytes, message: ReserveForQuote, outbox: CommitOutbox

@@ -51,7 +51,6 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.private_keys import foreign_key, user_of
 from protocols.tasks.lifecycle.readoption import Readoption
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
-from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.messages import (
     AWAIT,
     BATCH_LIMIT,
@@ -62,14 +61,12 @@ from protocols.tasks.messages import (
     CONFLICT,
     DONE,
     FOREIGN,
-    LIMIT,
     NIL,
     NOTE,
     OPEN,
     PENDING,
     REST,
     SHARED,
-    SPEND,
     TURN_KINDS,
     WARN,
     WITHDRAW,
@@ -84,9 +81,9 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import Call, spec_of
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT
 from protocols.tasks.parts import Part, WorkLists
-from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import StepSnapshot, StepsRecorded
 from protocols.tasks.state.annotations import Annotations
+from protocols.tasks.state.attempt_request import AttemptRequest
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import (
     OWN_FUNCTION,
@@ -136,7 +133,6 @@ class StepRequests(Part):
         replies: StepReplies,
         claims: KeyClaims,
         local: LocalStore,
-        gatekeeper: Gatekeeper,
         fork_groups: ForkGroups,
         worker_versions: WorkerVersions,
         readoption: Readoption,
@@ -154,7 +150,6 @@ class StepRequests(Part):
         self._replies = replies
         self._claims = claims
         self._local = local
-        self._gatekeeper = gatekeeper
         self._fork_groups = fork_groups
         self._worker_versions = worker_versions
         self._outbox = context.outbox
@@ -187,16 +182,12 @@ class StepRequests(Part):
                 observer.note_writes(task, message.writes)
         places: list[str] | None
         try:
-            if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):
-                self._gatekeeper.wanted(Request(task, link, message, self._outbox), now)
+            if len(message.steps) == 1 and message.steps[0].kind in self._hooks.attempt_requests:
+                request = AttemptRequest(task, link, message, self._outbox)
+                self._hooks.attempt_requests[request.step.kind](request, now)
                 return
             if len(message.steps) == 1 and message.steps[0].kind == WARN:
                 self._warn(task, link, message, now)
-                return
-            if len(message.steps) == 1 and message.steps[0].kind in self._hooks.reads:
-                told = (self._hooks.reads[message.steps[0].kind](task, message.steps[0], now),)
-                answer = StepsTold(task.id, message.attempt, message.number, told)
-                self._outbox.send_about(task, link, answer)
                 return
             if len(message.steps) == 1 and message.steps[0].kind == WITHDRAW:
                 places = self._withdraw(task, message.steps[0], now)

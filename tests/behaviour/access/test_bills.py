@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from mesh import Agent, Context, TaskFailed
 from mesh.testing import LocalMesh
 from protocols.chains import answers
+from protocols.limits.budgets import Budgets
 from protocols.tasks import causes
 from protocols.tasks.bounds import VOTE_ACCOUNTS, Budget
 from protocols.tasks.chain_messages import ChainHead
-from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.options import VoterTerms
 from tests.support.local_mesh.token_mesh import TokenMesh
 

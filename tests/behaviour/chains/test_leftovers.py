@@ -1,12 +1,14 @@
 """What a chain with a vote leaves behind once a short retention has passed."""
 
+from functools import wraps
+
 import pytest
 
 from mesh import Agent, Context
 from mesh.core.settings import CoreSettings
 from protocols.chains import expiry
+from protocols.limits.spending_reports import SpendingReports
 from protocols.machine import SECOND_NS
-from protocols.tasks.limits.spending_reports import SpendingReports
 from protocols.tasks.parameters import TaskParameters
 from simulations.world.replica_disks import image_of, replicas_in
 from tests.support.local_mesh.token_mesh import TokenMesh
@@ -31,7 +33,27 @@ async def review(ctx: Context, key: str, value: int) -> None:
 
 
 @pytest.fixture
-def mesh(monkeypatch, request):
+def dropped(monkeypatch):
+    """While a handler of `SpendingReports` is named here, it counts its messages and drops them."""
+    counts = {}
+
+    def dropping(handle):
+        @wraps(handle)
+        def drop_or_handle(*arguments):
+            if handle.__name__ in counts:
+                counts[handle.__name__] += 1
+            else:
+                handle(*arguments)
+
+        return drop_or_handle
+
+    for handle in (SpendingReports.received, SpendingReports.acknowledged):
+        monkeypatch.setattr(SpendingReports, handle.__name__, dropping(handle))
+    return counts
+
+
+@pytest.fixture
+def mesh(monkeypatch, request, dropped):  # A peer looks up its handlers when it starts.
     takes = {"judge": getattr(request, "param", 0)}
     monkeypatch.setattr(expiry, "SWEEP_NS", 2 * SECOND_NS)
     tasks = TaskParameters(runs_age_ns=RETENTION_NS, least_age_ns=RETENTION_NS)
@@ -84,20 +106,21 @@ def test_the_account_of_a_chain_with_a_budget_outlives_its_tasks(mesh):
     assert mesh.client.budget(f"mesh.chain/{chain.id}")["counted"]["tokens"] == 41
 
 
-def test_a_free_voter_that_repeats_its_report_is_counted_once(mesh, monkeypatch):
+def test_a_free_voter_that_repeats_its_report_is_counted_once(mesh, dropped):
     usual = try_case(mesh.client, "usual")
     mesh.run(1)
-    monkeypatch.setattr(SpendingReports, "acknowledged", lambda *_: None)
+    dropped["acknowledged"] = 0
     repeated = try_case(mesh.client, "repeated")
     mesh.run(5)
+    assert dropped["acknowledged"] > 1
     assert repeated.status().spent["calls"] == usual.status().spent["calls"] > 1
 
 
 @pytest.mark.parametrize("lost", ["received", "acknowledged"])
-def test_voters_are_billed_once_after_an_outage_that_outlasts_their_chain(mesh, monkeypatch, lost):
-    with monkeypatch.context() as patch:
-        patch.setattr(SpendingReports, lost, lambda *_: None)
-        try_case(as_ada(mesh), "late", tokens=10)
-        mesh.run(GONE_S)
+def test_voters_are_billed_once_after_an_outage_that_outlasts_their_chain(mesh, dropped, lost):
+    dropped[lost] = 0
+    try_case(as_ada(mesh), "late", tokens=10)
+    mesh.run(GONE_S)
+    assert dropped.pop(lost)
     mesh.run(10)
     assert mesh.client.budget("ada")["spent"]["tokens"] == 41

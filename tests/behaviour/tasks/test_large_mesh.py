@@ -9,6 +9,7 @@ import pytest
 
 from mesh import Agent, Context, MeshError
 from mesh.testing import LocalMesh
+from protocols.limits.messages import CacheWanted
 from protocols.tasks import messages
 from protocols.tasks.tasks import Tasks
 
@@ -89,7 +90,7 @@ def test_equal_calls_at_all_peers_share_one_execution(mesh, asked):
     handles = [mesh.connect(peer).submit(costly, n=7) for peer in mesh.peers]
     assert {each.result() for each in handles} == {7}
     assert ran == [7]
-    assert len(asked[messages.CacheWanted]) < PEERS / 2
+    assert len(asked[CacheWanted]) < PEERS / 2
 
 
 def test_a_stream_is_read_from_its_worker_before_its_second_part(mesh, asked):

@@ -6,7 +6,7 @@ import pytest
 
 from mesh import Agent, Context, Refused
 from mesh.testing import LocalMesh
-from protocols.tasks.handlers import register_rows
+from protocols.limits import register_rows
 from tests.behaviour.topics.subscribers import dead_letters
 
 

@@ -4,6 +4,10 @@ import msgspec
 import pytest
 
 from mesh.definitions.extra_costs import Extras
+from protocols.limits.balances import Balance, Change, Statement
+from protocols.limits.messages import CacheTold, CacheWanted
+from protocols.limits.rates import Entries
+from protocols.limits.sums import Sums
 from protocols.tasks.bounds import (
     Account,
     Bounds,
@@ -18,10 +22,7 @@ from protocols.tasks.bounds import (
     TurnWanted,
     call_digest,
 )
-from protocols.tasks.limits.balances import Balance, Change, Statement
-from protocols.tasks.limits.rates import Entries
-from protocols.tasks.limits.sums import Sums
-from protocols.tasks.messages import CacheTold, CacheWanted, PartsElsewhere, PartsTold, PartsWanted
+from protocols.tasks.messages import PartsElsewhere, PartsTold, PartsWanted
 from protocols.tasks.options import StatedOptions
 from protocols.tasks.records import AccountsRecorded, Envelope
 from protocols.tasks.state.schedule import Schedule

@@ -48,7 +48,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.options import VoterTerms
-from protocols.tasks.routing.registers import decoded
+from protocols.tasks.rows.tables import decoded
 from protocols.tasks.skill_specs import version_order
 from protocols.voting.ballot import LEFT_NS, REPORT_NS
 from protocols.voting.ballot_history import REMEMBERED_LIMIT

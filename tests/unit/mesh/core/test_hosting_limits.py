@@ -8,11 +8,11 @@ import pytest
 
 from protocols.gossip.commands import Advertise, ShowCredential
 from protocols.hosting import with_limit
+from protocols.limits.messages import CacheTold, CacheWanted
 from protocols.machine import SECOND_NS
 from protocols.signals import SkillAdvert
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled
-from protocols.tasks.messages import CacheTold, CacheWanted
 from protocols.tasks.skill_specs import SkillSpec
 from protocols.voting.commands import AdoptElectorate, OpenBallot
 from protocols.voting.events import BallotDecided

@@ -11,6 +11,7 @@ from mesh.core.outward import Accuse
 from mesh.core.replica_rights import EARLY_LIMIT, EARLY_NS, EarlyMessages
 from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.gossip.commands import ShowCredential
+from protocols.limits.messages import SwapAnswer
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions import messages
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
@@ -20,15 +21,7 @@ from protocols.signals import CredentialRenewed
 from protocols.tasks.commands import LookUpTask, SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, TaskLookedUp
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.messages import (
-    Adopt,
-    ClaimKeys,
-    JobKey,
-    PausesTold,
-    SubmitAnswer,
-    SubmitBatch,
-    SwapAnswer,
-)
+from protocols.tasks.messages import Adopt, ClaimKeys, JobKey, PausesTold, SubmitAnswer, SubmitBatch
 from protocols.tasks.parameters import TERM
 from protocols.tasks.pause_table import PauseTable
 from protocols.wire import encode

@@ -2,7 +2,11 @@
 
 import pytest
 
+from mesh.definitions.limits import TOKENS
+from protocols.errors import Refused
+from protocols.limits.messages import SwapRegister
 from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import NOTHING, Terms, only
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tokens.requests import ListTokens
@@ -29,6 +33,27 @@ def fail_over(made):
 def test_the_request_of_a_feature_is_refused(made):
     request = made.send("w", AskLeader, 0, encode(ListTokens()))
     assert made.answer("w", request, LeaderAnswered).answer.refusal == "InvalidInput"
+
+
+def test_the_command_of_a_feature_is_refused(made):
+    with pytest.raises(Refused, match="no command SwapRegister"):
+        made["w"].command(SwapRegister(1, "mesh/budgets/p", None, b"1"))
+
+
+def test_a_call_passes_the_gate_at_its_start_time(made):
+    (task,) = made.submit("c", spec(terms=Terms(delay_ms=5000)))
+    fail_over(made)
+    assert made.starts(task) == 0
+    made.run(5 * SECOND_NS)
+    Attempt(made, task).end(value=7)
+    assert made.result(task) == ("done", 7)
+
+
+def test_only_the_limits_enforce_a_budget_and_keep_accounts(made):
+    (task,) = made.submit("c", spec(terms=Terms(budget=NOTHING)))
+    Attempt(made, task).end(value=7, spent=only(TOKENS, 5))
+    assert made.result(task) == ("done", 7)
+    assert made["a"].machine.view(task).spent_by == {}
 
 
 def test_a_call_goes_on(made):

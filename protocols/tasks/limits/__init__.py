@@ -1,1 +1,0 @@
-"""The limits that hold tasks back: budgets, rate limits and the cache."""
