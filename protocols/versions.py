@@ -31,7 +31,7 @@ INTRODUCED: dict[str, int] = {
     "tasks.parts-elsewhere": 15,
     "tasks.subtotals": 15,
     "tasks.pauses:empty": 15,
-    "protocols.limits.subtotals.StoredSubtotal": 15,
+    "protocols.limits.money.subtotals.StoredSubtotal": 15,
     "board.absent": 15,
     "board.signed": 15,
     "board.ask-statement": 15,

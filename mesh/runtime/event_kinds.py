@@ -14,12 +14,13 @@ from protocols.errors import Refused
 from protocols.gossip import events as gossip_events
 from protocols.invitations import events as invitation_events
 from protocols.partitions import events as partition_events
+from protocols.reactions import events as reaction_events
 from protocols.tasks import events as task_events
 from protocols.voting import events as voting_events
 
 MODULES: tuple[ModuleType, ...] = (
     auction_events, blob_events, board_events, core_events, gossip_events,
-    invitation_events, partition_events, signals, task_events, voting_events,
+    invitation_events, partition_events, reaction_events, signals, task_events, voting_events,
 )  # fmt: skip
 
 

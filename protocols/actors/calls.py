@@ -43,7 +43,8 @@ from protocols.actors.messages import (
     Shared,
     Start,
 )
-from protocols.limits.budgets import OUT_OF_REACH
+from protocols.limits.money.budgets import OUT_OF_REACH
+from protocols.limits.money.exemptions import with_exemptions
 from protocols.machine import SECOND_NS, Now
 from protocols.sources import handed_by
 from protocols.tasks.bounds import (
@@ -76,7 +77,6 @@ from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.rows.tombstones import ERASED_KEY
 from protocols.tasks.state.contributions import cost_in
-from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DONE, FAILED, FINISHED, UNFINISHED, WAITING, Task
 
@@ -99,7 +99,7 @@ _decoder = msgspec.msgpack.Decoder(
 class CallBudgets(Protocol):
     """The budget operations that charge a caller's run for the actors' turns that it calls.
 
-    `limits/budgets.py` implements them.
+    `money/budgets.py` implements them.
     """
 
     def used_by(self, task: Task) -> Amounts:

@@ -6,7 +6,7 @@ booking under its rate limit. One that has to wait gives back what others could 
 
 from msgspec.structs import replace
 
-from protocols.limits.budgets import Budgets
+from protocols.limits.money.budgets import Budgets
 from protocols.limits.permits import Permits
 from protocols.limits.rates import Rates, needs_turn
 from protocols.limits.scopes import added_limits, terms_now

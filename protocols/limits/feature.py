@@ -2,12 +2,9 @@
 
 from typing import NamedTuple
 
-from protocols.limits.budgets import Budgets
 from protocols.limits.cache import Cache
 from protocols.limits.cache_checks import IS_CACHED, CacheChecks
 from protocols.limits.checks import LimitChecks
-from protocols.limits.extras import ExtraCosts
-from protocols.limits.ledger import Ledger
 from protocols.limits.messages import (
     CacheTold,
     CacheWanted,
@@ -18,15 +15,18 @@ from protocols.limits.messages import (
     SwapRegister,
     SwapWanted,
 )
-from protocols.limits.metering import Metering
+from protocols.limits.money.budgets import Budgets
+from protocols.limits.money.extras import ExtraCosts
+from protocols.limits.money.ledger import Ledger
+from protocols.limits.money.metering import Metering
+from protocols.limits.money.settlements import UncommittedSettlements
+from protocols.limits.money.shared_budgets import SharedBudgets
+from protocols.limits.money.spending_reports import SpendingReports
+from protocols.limits.money.subtotals import Subtotals
 from protocols.limits.permits import Permits
 from protocols.limits.rates import Rates
 from protocols.limits.register_rows import RegisterRows
 from protocols.limits.registers import Registers
-from protocols.limits.settlements import UncommittedSettlements
-from protocols.limits.shared_budgets import SharedBudgets
-from protocols.limits.spending_reports import SpendingReports
-from protocols.limits.subtotals import Subtotals
 from protocols.limits.work import LimitWork
 from protocols.tasks.check_table import Check, Stage
 from protocols.tasks.engine import Engine

@@ -27,7 +27,7 @@ class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted")
     expected: RegisterValue | None
     wanted: RegisterValue | None
     change: Annotated[bytes, msgspec.Meta(max_length=1024 * 1024)] = b""
-    """For a budget, an encoded `balances.Change`, which replaces `wanted`."""
+    """For a budget, an encoded `money.balances.Change`, which replaces `wanted`."""
     is_blind: bool = False
     """The change is made whatever the register holds."""
 
@@ -47,7 +47,7 @@ class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer")
 class SpendingReport(Message, frozen=True, array_like=True, tag="tasks.spending-report"):
     """Reports a voter's or a posted chain's run's total spending to the task that pays for it.
 
-    See `spending_reports.py`.
+    See `money/spending_reports.py`.
 
     Attributes:
         spender: Identifies that task.

@@ -9,7 +9,7 @@ later one, therefore gets the same answer and changes nothing.
 
 A receipt is kept for at least two minutes. After a longer outage the sender assumes the safer case:
 it may take an amount twice, but never gives one back twice. The statements to a budget need no
-receipt (`limits/statements.py`). The last ones are in the row `J/DIGEST`, or for a chain in a row
+receipt (`money/statements.py`). The last ones are in the row `J/DIGEST`, or for a chain in a row
 that expires as its register does.
 
 *A partition's time* is its leader's date, except that it never goes back. If a leader whose clock
@@ -25,12 +25,12 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from mesh.definitions.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
-from protocols.limits.balances import Change, applied, balance_in
 from protocols.limits.messages import SwapAnswer, SwapWanted
+from protocols.limits.money.balances import Change, applied, balance_in
+from protocols.limits.money.shared_budgets import CHAIN_NS
+from protocols.limits.money.statements import Statements, applied_with_statements
 from protocols.limits.rates import has_passed
 from protocols.limits.registers import RECEIPT_NS, partition_of_register
-from protocols.limits.shared_budgets import CHAIN_NS
-from protocols.limits.statements import Statements, applied_with_statements
 from protocols.limits.work import LimitWork
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import CHAIN_ACCOUNTS, Amount

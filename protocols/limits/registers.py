@@ -254,7 +254,7 @@ class Registers:
         # The number of partitions may not have been known at the last try.
         swap.partition = partition_of_register(message.key, self._leaders)
         if self._resender.try_leader(swap, now):
-            # A swap depends on no pending commit of this peer: see `limits/settlements.py`.
+            # A swap depends on no pending commit of this peer: see `money/settlements.py`.
             is_write = message.wanted != message.expected
             self._resender.send(swap, message, is_write=is_write, prompt=True)
 

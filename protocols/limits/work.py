@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-from protocols.limits.budgets import Budgets
-from protocols.limits.extras import ExtraCosts
 from protocols.limits.messages import PermitsWanted, SwapAnswer, SwapRegister
+from protocols.limits.money.budgets import Budgets
+from protocols.limits.money.extras import ExtraCosts
+from protocols.limits.money.settlements import UncommittedSettlements
+from protocols.limits.money.subtotals import Subtotals
 from protocols.limits.permits import Permits
 from protocols.limits.rates import Rates
 from protocols.limits.registers import Registers
-from protocols.limits.settlements import UncommittedSettlements
-from protocols.limits.subtotals import Subtotals
 from protocols.machine import Now
 from protocols.tasks.bounds import Report
 from protocols.tasks.parameters import NEVER

@@ -1,6 +1,6 @@
 """Attaches queues to the task engine."""
 
-from protocols.limits.budgets import Budgets
+from protocols.limits.money.budgets import Budgets
 from protocols.queues.offers import Offers
 from protocols.queues.predecessors import Predecessors
 from protocols.queues.tickets import Tickets

@@ -15,7 +15,7 @@ Invariants:
 from msgspec.structs import replace
 
 from protocols.errors import Refused
-from protocols.limits.budgets import Budgets
+from protocols.limits.money.budgets import Budgets
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
 from protocols.queues.messages import (
     Action,

@@ -18,11 +18,11 @@ from mesh.definitions.selection import EntryRule
 from mesh.definitions.topic_format import EXPIRED_ADVICE, YIELDED_ADVICE, missed_advice
 from protocols.board_view import KeyVersion, passes
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.reactions.events import EntryDropped, EntryMissed
 from protocols.reactions.kept_states import EDIT, EXPIRY
 from protocols.reactions.key_state import KeyState, Need
 from protocols.reactions.share import NOTED_LIMIT, DropKind, Share
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.events import EntryDropped, EntryMissed
 
 YIELDS_LIMIT = 3
 """After this many runs in a row whose write-backs have yielded, their key is named."""

@@ -33,6 +33,7 @@ from mesh.definitions.topic_format import BOARD_TOPIC, PAUSED, BoardChange, Topi
 from protocols.board_view import BoardView, Extent, KeysChanged, KeyVersion
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.reactions.dropped_work import DroppedWork, note_trouble
+from protocols.reactions.events import JoinTimedOut
 from protocols.reactions.failures import is_failed
 from protocols.reactions.interim_states import UNSEEN, is_stranded, note_state
 from protocols.reactions.kept_states import (
@@ -91,7 +92,6 @@ from protocols.tasks.causes import ENTRY, TOPIC, Link, caused, chains_in, decode
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
-from protocols.tasks.events import JoinTimedOut
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.feeder import Feeder, Stranded

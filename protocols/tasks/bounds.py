@@ -271,9 +271,9 @@ Written = Annotated[
 CHAIN_ACCOUNTS = "mesh.chain/"
 """The budget of a chain is that of a principal whose name begins with this."""
 VOTE_ACCOUNTS = CHAIN_ACCOUNTS + "votes/"
-"""The mirrors of runs' budgets in chains from before the ledger (`limits/legacy.py`)."""
+"""The mirrors of runs' budgets in chains from before the ledger (`money/legacy.py`)."""
 RUN_ACCOUNTS = CHAIN_ACCOUNTS + "runs/"
-"""A run's shared budget (`limits/shared_budgets.py`), followed by ``PARTITION/TASK/TIME``."""
+"""A run's shared budget (`money/shared_budgets.py`), followed by ``PARTITION/TASK/TIME``."""
 _OF_RUN = re.compile(re.escape(RUN_ACCOUNTS) + "[0-9]+/([^/]{1,64})/[0-9]+")
 
 
@@ -753,7 +753,7 @@ class Contribution(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ExtraAccount(NamedTuple):
-    """A task's *extras*: costs that no limit counts, and unpriced usage (`limits/extras.py`).
+    """A task's *extras*: costs that no limit counts, and unpriced usage (`money/extras.py`).
 
     Attributes:
         run: The extras of the task and its descendants. `Account.spent_by` includes their cost.
@@ -982,32 +982,3 @@ class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
     rate: Rate
     amount: Amount
     unused_ms: CountField = 0
-
-
-class Shortage(NamedTuple):
-    """Why an amount does not fit a budget. Unless `is_final`, it may fit once reservations end."""
-
-    unit: Annotated[int, msgspec.Meta(ge=0, lt=len(UNITS))]
-    is_final: bool
-    spent: Amount
-    held: Amount
-    raised: Amount
-
-
-def shortage_of(
-    budget: Budget, raised: int, spent: Amounts, held: Amounts, need: Amounts, is_new: bool
-) -> Shortage | None:
-    """Return why `need` does not fit into a budget beside `spent` and `held`, or None if it fits.
-
-    A new task (`is_new`) cannot start on a used-up budget, even if it needs nothing.
-    """
-    found = None
-    for unit in range(len(UNITS)):
-        if budget.spared >> unit & 1 and not need[unit]:
-            continue
-        limit = budget.limit(unit, raised)
-        if spent[unit] + need[unit] > limit or (is_new and 0 < spent[unit] == limit):
-            return Shortage(unit, True, spent[unit], held[unit], raised)
-        if need[unit] and spent[unit] + held[unit] + need[unit] > limit:
-            found = Shortage(unit, False, spent[unit], held[unit], raised)
-    return found

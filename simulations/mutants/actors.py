@@ -4,7 +4,7 @@ from typing import Any
 from unittest.mock import patch
 
 from protocols.actors.mailboxes import Mailboxes
-from protocols.limits.budgets import Budgets
+from protocols.limits.money.budgets import Budgets
 from protocols.tasks.bounds import Address
 from protocols.tasks.channels import Channels
 from protocols.tasks.lifecycle import submission

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mesh import Agent, Context, TaskFailed
 from mesh.testing import LocalMesh
 from protocols.chains import answers
-from protocols.limits.budgets import Budgets
+from protocols.limits.money.budgets import Budgets
 from protocols.tasks import causes
 from protocols.tasks.bounds import VOTE_ACCOUNTS, Budget
 from protocols.tasks.chain_messages import ChainHead

@@ -7,7 +7,7 @@ import pytest
 from mesh import Agent, Context
 from mesh.core.settings import CoreSettings
 from protocols.chains import expiry
-from protocols.limits.spending_reports import SpendingReports
+from protocols.limits.money.spending_reports import SpendingReports
 from protocols.machine import SECOND_NS
 from protocols.tasks.parameters import TaskParameters
 from simulations.world.replica_disks import image_of, replicas_in

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from mesh import Agent, Bid, Context
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
+from protocols.limits.money import head_starts
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.state import chain_growth
 from tests.behaviour.topics.subscribers import dead_letters
 
 
@@ -166,7 +166,7 @@ def test_an_operators_limit_stops_any_chain_until_somebody_allows_more():
 
 @pytest.mark.parametrize("budget", [None, {"usd": 1}])
 def test_a_posted_chain_asks_at_its_limit_on_tasks_after_its_head_start(budget, monkeypatch):
-    monkeypatch.setattr(chain_growth, "HEAD_START", 2)
+    monkeypatch.setattr(head_starts, "HEAD_START", 2)
     seen = []
     with LocalMesh(agents=endless(seen), peers=1) as mesh:
         chain = mesh.client.board.post({"count/a": 0}, max_tasks=12, budget=budget)

@@ -4,10 +4,10 @@ import msgspec
 import pytest
 
 from mesh.definitions.extra_costs import Extras
-from protocols.limits.balances import Balance, Change, Statement
 from protocols.limits.messages import CacheTold, CacheWanted
+from protocols.limits.money.balances import Balance, Change, Statement
+from protocols.limits.money.sums import Sums
 from protocols.limits.rates import Entries
-from protocols.limits.sums import Sums
 from protocols.tasks.bounds import (
     Account,
     Bounds,

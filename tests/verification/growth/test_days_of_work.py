@@ -23,6 +23,7 @@ LOWERED = {
     "protocols.auction.task_lots.REVEALED_LIMIT": 2,
     "protocols.blackboard.removed_keys.REMOVED_LIMIT": 8,
     "protocols.blobs.uploads.TOMBSTONES_LIMIT": 4,
+    "protocols.limits.money.head_starts.CHAINS_LIMIT": 2,
     "protocols.tasks.rows.chain_rows.RECENT_LIMIT": 1,
     "protocols.tasks.state.chain_growth.CHAINS_LIMIT": 2,
     "protocols.tasks.worker.quoting.KEPT_LEAST_NS": MINUTE_NS,

@@ -18,6 +18,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.sessions import SESSION
 from protocols.errors import Refused
+from protocols.reactions.events import JoinTimedOut
 from protocols.reactions.joins import (
     QUEUED_LIMIT,
     AddPart,
@@ -29,7 +30,6 @@ from protocols.reactions.joins import (
     WarnJoin,
 )
 from protocols.reactions.share import partition_of_key
-from protocols.tasks.events import JoinTimedOut
 from protocols.wire import encode
 
 TIMED_OUT_LIMIT = 1024

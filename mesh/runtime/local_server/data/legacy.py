@@ -1,6 +1,6 @@
 """Computes the spending of chains that were posted before mesh version 11.
 
-`protocols/limits/legacy.py` is the leader's side.
+`protocols/limits/money/legacy.py` is the leader's side.
 """
 
 from contextlib import suppress

@@ -33,8 +33,8 @@ from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.views.core_views import absent_key
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
-from protocols.limits.balances import Balance, balance_in
 from protocols.limits.messages import SwapRegister
+from protocols.limits.money.balances import Balance, balance_in
 from protocols.tasks.bounds import CALLS, CHAIN_ACCOUNTS, NOTHING, Amounts, minus, plus
 from protocols.tasks.events import RegisterSwapped
 from protocols.tasks.rows.bill_rows import Billed, ReadBill

@@ -4,8 +4,8 @@ import pytest
 
 from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
-from protocols.limits import balances, principals
-from protocols.limits.budgets import Budgets
+from protocols.limits.money import balances, principals
+from protocols.limits.money.budgets import Budgets
 
 agent = Agent("spenders")
 paid = []

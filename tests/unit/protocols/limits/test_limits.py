@@ -7,7 +7,8 @@ import pytest
 from mesh import Agent, Context, TaskFailed
 from mesh.agent.context import spending
 from mesh.testing import LocalMesh
-from protocols.limits import budgets, ledger, rates
+from protocols.limits import rates
+from protocols.limits.money import budgets, ledger
 from protocols.tasks import bounds
 from protocols.tasks.dispatch import loops
 from protocols.tasks.worker import streams

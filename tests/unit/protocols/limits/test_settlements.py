@@ -5,10 +5,10 @@ import random
 import pytest
 
 from mesh import Agent, Context
-from protocols.limits.balances import Balance, Change, Demand, Statement
-from protocols.limits.statements import applied_with_statements
-from protocols.limits.subtotals import SUBTOTALS, Subtotal
-from protocols.limits.sums import HALF, Sums
+from protocols.limits.money.balances import Balance, Change, Demand, Statement
+from protocols.limits.money.statements import applied_with_statements
+from protocols.limits.money.subtotals import SUBTOTALS, Subtotal
+from protocols.limits.money.sums import HALF, Sums
 from protocols.tasks.bounds import UNLIMITED, Budget
 from simulations.world.replica_disks import image_of, replicas_in
 from tests.support.local_mesh.token_mesh import TokenMesh

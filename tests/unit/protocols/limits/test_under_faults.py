@@ -2,7 +2,8 @@
 
 import pytest
 
-from protocols.limits import balances, budgets, rates
+from protocols.limits import rates
+from protocols.limits.money import balances, budgets, shortages
 from protocols.tasks import bounds
 from protocols.tasks.placement.gate import Gate
 from tests.unit.protocols.limits.under_faults import play
@@ -14,7 +15,7 @@ def test_all_bounds_hold_under_faults(seed):
 
 
 def blind_to_reservations(budget, raised, spent, held, need, is_new):
-    return bounds.shortage_of(budget, raised, spent, bounds.NOTHING, need, is_new)
+    return shortages.shortage_of(budget, raised, spent, bounds.NOTHING, need, is_new)
 
 
 @pytest.mark.slow

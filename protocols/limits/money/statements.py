@@ -13,8 +13,8 @@ from operator import neg
 
 from msgspec.structs import replace
 
-from protocols.limits.balances import Balance, Change, Statement, Verdict, applied
-from protocols.limits.sums import Sums, net
+from protocols.limits.money.balances import Balance, Change, Statement, Verdict, applied
+from protocols.limits.money.sums import Sums, net
 from protocols.tasks.bounds import NOTHING, plus
 
 Statements = dict[int, Statement]

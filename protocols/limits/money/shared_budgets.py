@@ -13,7 +13,7 @@ would stop the rest of the run during every vote, even a free one.
 from msgspec.structs import replace
 
 from mesh.definitions.limits import BUDGETS_PREFIX
-from protocols.limits.balances import Balance, Change, applied, balance_in, stamped
+from protocols.limits.money.balances import Balance, Change, applied, balance_in, stamped
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import RUN_ACCOUNTS, Amounts, Budget, plus
 from protocols.tasks.context import LeaderContext

@@ -25,7 +25,7 @@ budget refuses reservations, or asks people for more with one question for all t
 leader.
 
 A spent budget refuses new runs. A run that has begun, and has spent nothing in the exhausted unit,
-may still make calls (`state/exemptions.py`). A reaction to a delete has the allowance of an undo
+may still make calls (`exemptions.py`). A reaction to a delete has the allowance of an undo
 step.
 
 Invariants:
@@ -46,17 +46,20 @@ from msgspec.structs import replace
 
 from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, PEOPLE, USD
 from protocols.errors import Refused
-from protocols.limits import legacy
-from protocols.limits.advice import advice_for, verdict_on
-from protocols.limits.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
-from protocols.limits.ledger import Ledger
-from protocols.limits.principals import Draw, Principal, Settlement
+from protocols.limits.money import legacy
+from protocols.limits.money.advice import advice_for, verdict_on
+from protocols.limits.money.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
+from protocols.limits.money.exemptions import with_exemptions
+from protocols.limits.money.head_starts import HeadStarts
+from protocols.limits.money.ledger import Ledger
+from protocols.limits.money.principals import Draw, Principal, Settlement
+from protocols.limits.money.settlements import UncommittedSettlements
+from protocols.limits.money.shared_budgets import SharedBudgets
+from protocols.limits.money.shortages import Shortage, shortage_of
+from protocols.limits.money.subtotals import Subtotal, Subtotals
+from protocols.limits.money.sums import Sums
+from protocols.limits.money.turn_payments import TurnPayments
 from protocols.limits.registers import Registers
-from protocols.limits.settlements import UncommittedSettlements
-from protocols.limits.shared_budgets import SharedBudgets
-from protocols.limits.subtotals import Subtotal, Subtotals
-from protocols.limits.sums import Sums
-from protocols.limits.turn_payments import TurnPayments
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import (
     CALLS,
@@ -70,14 +73,12 @@ from protocols.tasks.bounds import (
     Budget,
     Draws,
     Report,
-    Shortage,
     Tab,
     in_fixed_words,
     in_words,
     minus,
     only,
     plus,
-    shortage_of,
     total,
 )
 from protocols.tasks.commands import TaskSpec
@@ -91,12 +92,10 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.attempt_request import AttemptRequest
 from protocols.tasks.state.bills import is_voting, payer_of
-from protocols.tasks.state.chain_growth import HeadStarts
 from protocols.tasks.state.contributions import (
     cost_in,
     with_quotes,
 )
-from protocols.tasks.state.exemptions import with_exemptions
 from protocols.tasks.state.failures import EXCEEDED
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import Put

@@ -23,8 +23,8 @@ from hashlib import blake2b
 
 import msgspec
 
-from protocols.limits.balances import Instant, Statement
-from protocols.limits.sums import Sums
+from protocols.limits.money.balances import Instant, Statement
+from protocols.limits.money.sums import Sums
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.tasks.context import LeaderContext

@@ -18,8 +18,8 @@ from hashlib import blake2b
 from operator import sub
 
 from mesh.definitions.extra_costs import NO_EXTRAS, Extras, with_counts
-from protocols.limits.ledger import Ledger
 from protocols.limits.messages import SpendingAck, SpendingReport
+from protocols.limits.money.ledger import Ledger
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import NOTHING, Amounts, minus, plus
 from protocols.tasks.context import LeaderContext

@@ -10,7 +10,7 @@ Invariants:
 from collections import Counter, deque
 from operator import gt
 
-from protocols.limits.principals import Settlement
+from protocols.limits.money.principals import Settlement
 from protocols.machine import Now
 from protocols.tasks.bounds import CALLS
 from protocols.tasks.context import LeaderContext

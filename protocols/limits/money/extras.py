@@ -9,9 +9,9 @@ from operator import sub
 
 from mesh.definitions.extra_costs import NO_EXTRAS, Extras, with_counts
 from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, USD
-from protocols.limits.balances import Balance
-from protocols.limits.ledger import Ledger
-from protocols.limits.principals import Principal
+from protocols.limits.money.balances import Balance
+from protocols.limits.money.ledger import Ledger
+from protocols.limits.money.principals import Principal
 from protocols.limits.registers import Registers
 from protocols.machine import Now
 from protocols.tasks.bounds import CALLS, NOTHING, Budget, in_words

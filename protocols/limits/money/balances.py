@@ -6,17 +6,9 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.limits import AMOUNT_LIMIT
-from protocols.limits.sums import Sums
-from protocols.tasks.bounds import (
-    NOTHING,
-    Amount,
-    Amounts,
-    Budget,
-    Shortage,
-    minus,
-    plus,
-    shortage_of,
-)
+from protocols.limits.money.shortages import Shortage, shortage_of
+from protocols.limits.money.sums import Sums
+from protocols.tasks.bounds import NOTHING, Amount, Amounts, Budget, minus, plus
 from protocols.tasks.messages import PARTITIONS_LIMIT
 from protocols.tasks.rows.tables import decoded
 from protocols.wire import CountField

@@ -1,7 +1,8 @@
 """Error texts that say why a budget refused work, and what the user can do about it."""
 
 from mesh.definitions.limits import VOTER_PRINCIPAL
-from protocols.tasks.bounds import CALLS, VOTE_ACCOUNTS, Budget, Shortage
+from protocols.limits.money.shortages import Shortage
+from protocols.tasks.bounds import CALLS, VOTE_ACCOUNTS, Budget
 from protocols.tasks.causes import is_shared, owner_in
 from protocols.tasks.state.task import Task
 

@@ -8,7 +8,7 @@ until they expire, because their turns and voters may have spent something that 
 to hear of. Each cause says which of its chains are in the ledger.
 """
 
-from protocols.limits.ledger import Ledger
+from protocols.limits.money.ledger import Ledger
 from protocols.tasks.bounds import (
     NOTHING,
     Amounts,

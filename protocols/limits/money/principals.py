@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh.definitions.limits import BUDGETS_PREFIX
-from protocols.limits.balances import (
+from protocols.limits.money.balances import (
     DRAWS_LIMIT,
     Asking,
     Balance,
@@ -22,20 +22,12 @@ from protocols.limits.balances import (
     Verdict,
     balance_in,
 )
+from protocols.limits.money.shortages import Shortage, shortage_of
+from protocols.limits.money.subtotals import Subtotal
+from protocols.limits.money.sums import Sums, net
 from protocols.limits.registers import Register
-from protocols.limits.subtotals import Subtotal
-from protocols.limits.sums import Sums, net
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.bounds import (
-    CHAIN_ACCOUNTS,
-    NOTHING,
-    Amounts,
-    Budget,
-    Shortage,
-    minus,
-    plus,
-    shortage_of,
-)
+from protocols.tasks.bounds import CHAIN_ACCOUNTS, NOTHING, Amounts, Budget, minus, plus
 from protocols.tasks.rows.tables import decoded
 from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.wire import encode

@@ -1,7 +1,7 @@
 """Passes the costs that workers and quote handlers report on to the budgets and the bills."""
 
-from protocols.limits.budgets import Budgets
-from protocols.limits.extras import ExtraCosts
+from protocols.limits.money.budgets import Budgets
+from protocols.limits.money.extras import ExtraCosts
 from protocols.machine import Now
 from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.tasks.context import LeaderContext

@@ -1,0 +1,1 @@
+"""Budgets, which limit what tasks spend, and the ledger, which bills it."""
