@@ -123,7 +123,7 @@ class Cache(TimedPart):
             self._land(key, now)
 
     def leader(self, key: bytes, task: Task, gate: Gate, now: int) -> Task | None:
-        """Make a task wait for a cached result, and return the local task computing it, if any.
+        """Make a task wait for a result, and return the one that computes it here, if any.
 
         The waiting task is checked again when the result arrives, or when it has to compute it.
         """

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from protocols.limits.money.budgets import Budgets
 from protocols.limits.permits import Permits
-from protocols.limits.rates import Rates, needs_turn
+from protocols.limits.rates import Rates, needs_booking
 from protocols.limits.scopes import added_limits, terms_now
 from protocols.machine import Now
 from protocols.tasks.check_table import Stage
@@ -58,7 +58,7 @@ class LimitChecks:
                 if task.account.permit is None:
                     return True  # Only the queue notices a new host, or asks for workers.
         terms = terms_now(task, self._catalogue) if bounds.skill.is_scoped else bounds.skill
-        rate = terms.rate if bounds.skill.rate and needs_turn(task) else None
+        rate = terms.rate if bounds.skill.rate and needs_booking(task) else None
         return (
             (not bounds.skill.concurrency or self._permits.admits(task))
             and not (rate and terms.per and self._rates.diverts(task, rate))

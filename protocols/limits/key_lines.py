@@ -38,7 +38,7 @@ class KeyLines:
         return False
 
     def leave(self, task: Task) -> None:
-        """Remove a task from those with its exclusive key that queue to ask for a permit.
+        """Remove a task from those with its exclusive key that wait to ask for a permit.
 
         The task that is then first in that line is checked again.
         """

@@ -973,7 +973,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     extras: Extras | None = None
 
 
-class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
+class BookingWanted(msgspec.Struct, frozen=True, array_like=True):
     """A request for a time at which `amount` may be used under a rate limit.
 
     `unused_ms` is a time that was granted earlier and was missed.

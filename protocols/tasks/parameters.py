@@ -21,7 +21,7 @@ PARKED_SUBMISSIONS_LIMIT = 64
 SPECS_LIMIT = 4096
 MEMBERS_LIMIT = 4096
 GRANTS_LIMIT = 8192
-JOBS_PER_CUSTODIAN_LIMIT = 8192
+JOBS_PER_LEADER_LIMIT = 8192
 """The most attempts that a worker holds for one leader, which is what fits into one `Beat`."""
 JOBS_BYTES_LIMIT = 256 * 1024 * 1024
 """The maximum total size of the inputs that a worker holds for all leaders."""

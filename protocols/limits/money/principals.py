@@ -180,7 +180,7 @@ class Principal(Register):
             self.due = min(self.due, now + min(quiet_ms, POLL_MOST_MS) * MILLISECOND_NS)
 
     def add(self, draw: Draw, now: int) -> None:
-        """Queue a task's request to reserve budget for the next update of the stored balance.
+        """Keep a task's request to reserve budget for the next update of the stored balance.
 
         A request that only asks whether a posted chain has anything left is granted at once
         instead, if a recently read balance says so.

@@ -28,7 +28,7 @@ from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.messages import JobKey, ReclaimJobs
 from protocols.tasks.options import QUEUE
-from protocols.tasks.parameters import JOBS_PER_CUSTODIAN_LIMIT, NEVER
+from protocols.tasks.parameters import JOBS_PER_LEADER_LIMIT, NEVER
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -100,7 +100,7 @@ class KeptCalls(Part):
         pool.known = pool.known or task.pool.known
         self._pools.transfer(task, pool)
         task.avoid = ()
-        if (lacking := min(slots, JOBS_PER_CUSTODIAN_LIMIT) - pool.total) > 0:
+        if (lacking := min(slots, JOBS_PER_LEADER_LIMIT) - pool.total) > 0:
             pool.hold("", self._me, lacking, 0)
         if not task.kept_until:
             self._look_at(task, now.monotonic_ns + _patience_ns(task, now))

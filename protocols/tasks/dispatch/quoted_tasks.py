@@ -192,7 +192,7 @@ class QuotedTasks(TimedPart):
         self._started: dict[Task, tuple[Attempt, Bidder]] = {}
         self._held_back: dict[tuple[str, str, int, int], Answers] = {}
         """The answers for tasks that the gate has taken back. Another lot might take so long that
-        their turn under a limit would expire again."""
+        their booking under a rate limit would expire again."""
         self._lots: dict[int, tuple[_Bidding, int]] = {}
         self._ready: dict[Bidder, None] = {}
         self._number = self._reviewed_at = 0
@@ -267,7 +267,7 @@ class QuotedTasks(TimedPart):
             self._open(bidding, now)
         return True
 
-    def awaited_turn(self, task: Task) -> str:
+    def awaited_lot(self, task: Task) -> str:
         """Return the `waits_for` text of a queued task for which no quotes are being asked yet.
 
         There is one only if an agent has a free slot, but the leader already holds as many quoted

@@ -83,7 +83,7 @@ from protocols.tasks.messages import (
     WorkflowProgress,
 )
 from protocols.tasks.parameters import (
-    JOBS_PER_CUSTODIAN_LIMIT,
+    JOBS_PER_LEADER_LIMIT,
     MESSAGE_BYTES,
     NEVER,
     TERM,
@@ -316,7 +316,7 @@ class Attempts:
                 if attempt.status in TOLD_TO_STOP:
                     self._lingering.add(task, attempt, now)
         for peer, keys in tuple(self._inherited.items()):
-            self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_CUSTODIAN_LIMIT:])
+            self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_LEADER_LIMIT:])
             if self._catalogue.is_here(peer):
                 self._adopt_given_up(peer)
 

@@ -89,7 +89,7 @@ class WaitReasons:
             return reason
         if ahead.is_aside and (reason := self._of_held(ahead)):
             return reason
-        reason = self._of_hosts(task) or self._quoted.awaited_turn(task)
+        reason = self._of_hosts(task) or self._quoted.awaited_lot(task)
         return reason or ("" if paged_out else _of_queued(task, now))
 
     def _of_attempt(self, task: Task, attempt: Attempt) -> str:

@@ -10,7 +10,7 @@ that it has sent, and a full queue takes 16 more that outrank some of its own.
 """
 
 from protocols.tasks.messages import BATCH_LIMIT, Beat
-from protocols.tasks.parameters import JOBS_PER_CUSTODIAN_LIMIT
+from protocols.tasks.parameters import JOBS_PER_LEADER_LIMIT
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import DIRECT_SLOTS
 
@@ -37,7 +37,7 @@ def adjust_assumed_slots(pools: Pools, peer: bytes, beat: Beat) -> None:
             started += task.id in running
         else:
             if len(pool.queue) and len(waiting) < BATCH_LIMIT:
-                wanted = max(wanted, min(2 * started, JOBS_PER_CUSTODIAN_LIMIT))
+                wanted = max(wanted, min(2 * started, JOBS_PER_LEADER_LIMIT))
         if wanted > slots.count:
             pool.hold("", peer, wanted - slots.count, 0)
             pools.touch(pool)

@@ -172,7 +172,7 @@ class Backlog(Part):
         """
         if task.partition == LOCAL:
             if task.envelope.bounds is not None:
-                # It may get a turn or a reservation now, and must not lose it when it is promoted.
+                # It may get a booking or a reservation now, and must keep it when it is promoted.
                 self.admit(task, ASIDE)
             return False
         if isinstance(task.window, Window) or not _has_lane(task):

@@ -54,7 +54,7 @@ class Gate:
         followed: The tasks that are placed by quotes, and whether each still lacks a bid. When one
             is touched, it is `stirred` too.
         sent_back: The held tasks that were offered a slot before they were within their limits.
-        turn_ends: For each task that has a turn under a rate limit, when that turn expires.
+        booking_ends: For each task that has a booking under a rate limit, when that expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
         pauses: What operators have paused.
         unchecked: The held tasks to be checked against changed pauses or space, oldest first.
@@ -93,7 +93,7 @@ class Gate:
         self.followed: dict[Task, bool] = {}
         self.stirred: dict[Task, None] = {}
         self.sent_back: dict[Task, None] = {}
-        self.turn_ends: dict[Task, int] = {}
+        self.booking_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
         """Hold a ready task until it has been checked, or else send it on to its queue.
@@ -265,7 +265,7 @@ class Gate:
         # The start of an actor's turn concerns the observers only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):
             self.touched[task] = None
-            if self.turn_ends.get(task, NEVER) < now.monotonic_ns:
+            if self.booking_ends.get(task, NEVER) < now.monotonic_ns:
                 self._exclusion.leave(task)
                 self.enter(task)
                 return False

@@ -15,7 +15,7 @@ import msgspec
 from mesh.definitions.limits import DURATION_LIMIT_MS, RECEIPT_MESSAGE, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.bounds import Report, TurnWanted
+from protocols.tasks.bounds import BookingWanted, Report
 from protocols.tasks.messages import (
     ACQUIRE,
     ASK,
@@ -430,7 +430,7 @@ def withdrawal_of(step: Step) -> Withdrawal:
     return withdrawal
 
 
-def request_of(step: Step) -> Report | TurnWanted:
+def request_of(step: Step) -> Report | BookingWanted:
     """Decode the body of a `SPEND` or `LIMIT` step.
 
     Raises:
@@ -439,6 +439,6 @@ def request_of(step: Step) -> Report | TurnWanted:
     try:
         if step.kind == SPEND:
             return msgspec.msgpack.decode(step.body, type=Report)
-        return msgspec.msgpack.decode(step.body, type=TurnWanted)
+        return msgspec.msgpack.decode(step.body, type=BookingWanted)
     except (msgspec.MsgspecError, RecursionError) as error:
         raise ValueError(f"the data of a {step.kind} step does not decode: {error}") from None

@@ -118,8 +118,8 @@ ASKING, HELD, RESUMING, CONFIRMING = "asking", "held", "resuming", "confirming"
 ACQUIRE, RENEW, RELEASE = "acquire", "renew", "release"
 
 
-class UsedTurn(NamedTuple):
-    """The booking under a rate limit (a *turn*) with which an attempt was sent.
+class UsedBooking(NamedTuple):
+    """The booking under a rate limit with which an attempt was sent.
 
     It has the key of the limit's register, the booked time, and its expiry by this peer's clock.
     """
@@ -136,6 +136,7 @@ class Attempt:
         "adrift_until",
         "agent",
         "award",
+        "booking",
         "claim",
         "ended_wall",
         "has_advanced",
@@ -159,7 +160,6 @@ class Attempt:
         "paused_until",
         "peer",
         "queued_at",
-        "rate_turn",
         "reclaimed_at",
         "requests",
         "seen",
@@ -234,7 +234,7 @@ class Attempt:
         self.spent: Amounts | None = None
         """The spending that its outcome reported, until that is charged."""
         self.unbilled = NOTHING
-        self.rate_turn: UsedTurn | None = None
+        self.booking: UsedBooking | None = None
         """The turn with which it was sent. Its task gets that back if it never begins."""
         self.reclaimed_at = 0
         """When its worker was asked to return it, so that it can run elsewhere."""

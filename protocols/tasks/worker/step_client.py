@@ -22,7 +22,7 @@ from protocols.board_view import BoardView
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import MemberUp
-from protocols.tasks.bounds import Report, TurnWanted
+from protocols.tasks.bounds import BookingWanted, Report
 from protocols.tasks.causes import after_message, chains_in
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
@@ -111,7 +111,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     RECEIVE: msgspec.msgpack.Decoder(CountField),
     REST: msgspec.msgpack.Decoder(CountField | bool),
     SPEND: msgspec.msgpack.Decoder(Report),
-    LIMIT: msgspec.msgpack.Decoder(TurnWanted),
+    LIMIT: msgspec.msgpack.Decoder(BookingWanted),
     WARN: msgspec.msgpack.Decoder(TextField),
     WITHDRAW: msgspec.msgpack.Decoder(Withdrawal),
     **dict.fromkeys((MEMORY, PEEK), msgspec.msgpack.Decoder(Operations)),

@@ -91,7 +91,7 @@ from protocols.tasks.parameters import (
     CROWD,
     GRANTS_LIMIT,
     JOBS_BYTES_LIMIT,
-    JOBS_PER_CUSTODIAN_LIMIT,
+    JOBS_PER_LEADER_LIMIT,
     NEVER,
     RECENT_LIMIT,
     TERM,
@@ -553,7 +553,7 @@ class Worker(Part):
         moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}
         missing: list[JobKey] = []
         # A job beyond the limit would not fit into a `Beat`. The leader will treat it as lost.
-        room = JOBS_PER_CUSTODIAN_LIMIT - len(self._jobs.get(link, ()))
+        room = JOBS_PER_LEADER_LIMIT - len(self._jobs.get(link, ()))
         is_leader = message.term > TERM  # A local store adopts only its own attempts.
         for one in message.jobs:
             key = (one.task, one.attempt)
@@ -570,7 +570,7 @@ class Worker(Part):
                 room -= job.custodian != link
                 job.term, job.is_replaced = message.term, False
                 moved.setdefault(job.custodian, {})[key] = job
-        while len(self._fences) > JOBS_PER_CUSTODIAN_LIMIT:
+        while len(self._fences) > JOBS_PER_LEADER_LIMIT:
             self._fences.popitem(last=False)
         for before, jobs in moved.items():
             if results := self._delivery.take_back(before, jobs):
@@ -638,7 +638,7 @@ class Worker(Part):
             hosted = self._hosted[asked] = Hosted(spec, 0, asked[2])
             self._touched[hosted] = None
         run = None
-        if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_CUSTODIAN_LIMIT:
+        if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_LEADER_LIMIT:
             held = self._jobs.setdefault(link, {})[key] = HeldJob(link, key, job, hosted, "", now)
             if self._copy is not None:  # It has waited for all that the worker's last peer had.
                 held.depend(dated(self._copy.seen(), held.taken_ms))
@@ -1066,7 +1066,7 @@ def is_full(
     if shunned:
         is_queue_full = len(hosted.last_attempts) >= LAST_ATTEMPTS_LIMIT
     is_too_large = size + len(job.input) > JOBS_BYTES_LIMIT
-    return len(jobs) >= JOBS_PER_CUSTODIAN_LIMIT or is_too_large or is_queue_full
+    return len(jobs) >= JOBS_PER_LEADER_LIMIT or is_too_large or is_queue_full
 
 
 def holds_suspect(held: Iterable[dict[tuple[str, int], HeldJob]]) -> bool:
@@ -1209,7 +1209,7 @@ def check_held(
     running: dict[Hosted, int] = {}
     for custodian, jobs in held.items():
         assert jobs, "held-once: an empty custodian is kept"
-        assert len(jobs) <= JOBS_PER_CUSTODIAN_LIMIT, "held-once: too many jobs"
+        assert len(jobs) <= JOBS_PER_LEADER_LIMIT, "held-once: too many jobs"
         for key, job in jobs.items():
             assert (job.custodian, job.key) == (custodian, key), "held-once: misfiled"
             size -= 0 if job.state == ENDED else job.size

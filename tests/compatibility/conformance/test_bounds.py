@@ -10,6 +10,7 @@ from protocols.limits.money.sums import Sums
 from protocols.limits.rates import Entries
 from protocols.tasks.bounds import (
     Account,
+    BookingWanted,
     Bounds,
     Budget,
     QueuedRun,
@@ -19,7 +20,6 @@ from protocols.tasks.bounds import (
     SkillTerms,
     Tab,
     Terms,
-    TurnWanted,
     call_digest,
 )
 from protocols.tasks.messages import PartsElsewhere, PartsTold, PartsWanted
@@ -83,7 +83,7 @@ FROZEN = [
         Report(9, SOME, (), extras=Extras(MORE, (("m", 2),), SOME)),
         "9909940102030490c0c0c4009400000000c29394050607089192a16d029401020304",
     ),
-    (TurnWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
+    (BookingWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
     (
         Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=(3, 0, 0, 0)),
         "86a57370656e749401020304a468656c649405060708a672616973656401a873696e63655f6d7302aa636861"

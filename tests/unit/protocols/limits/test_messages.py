@@ -7,7 +7,7 @@ import pytest
 
 from mesh.definitions.limits import AMOUNT_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.bounds import NOTHING, Rate, Report, Terms, TurnWanted, only
+from protocols.tasks.bounds import NOTHING, BookingWanted, Rate, Report, Terms, only
 from protocols.tasks.messages import LIMIT, SPEND, Step, StepsWanted
 from tests.support.tasks.corrupt_values import WORDS, changed, go_on, leaves
 from tests.support.tasks.handlers import Handler, call
@@ -102,7 +102,7 @@ def test_nothing_that_an_attempt_says_breaks_its_leader(seed):
         body = Report(number, four(), (*four(), number), rng.choice((None, four())))
         if rng.random() < 0.5:
             most, window_ms, amount, unused_ms = four()
-            body = TurnWanted(Rate(most, "tokens", window_ms), amount, unused_ms)
+            body = BookingWanted(Rate(most, "tokens", window_ms), amount, unused_ms)
         made.say(rng.choice(handlers), rng.choice((number, 1)), body)  # checks all invariants
     made.run(12 * SECOND_NS)
     assert made.view(made.begin().task).state == "running"

@@ -152,7 +152,7 @@ def test_a_run_that_its_old_leader_disowns_before_a_slow_adoption_is_run_again()
 
 
 def test_a_worker_holds_no_more_for_a_new_leader_than_a_heartbeat_can_name(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.worker.worker.JOBS_PER_CUSTODIAN_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.worker.worker.JOBS_PER_LEADER_LIMIT", 2)
     made = founded(echo(2 * SECOND_NS), partitions=2)
     made.lead("b", 1)
     tasks = made.submit("c", *[spec(key=made.key_in(each)) for each in (0, 0, 1, 1)])

@@ -8,7 +8,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import CapacityChanged, SlotsGranted, WorkObserved
 from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
-from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
+from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_LEADER_LIMIT, TaskParameters
 from protocols.tasks.routing.leaders import TERM_BITS
 from protocols.tasks.state.adoption_window import ADOPTION_NS
 from protocols.tasks.worker.jobs import Occupancy
@@ -444,7 +444,7 @@ def test_direct_jobs_are_bounded_by_the_slots() -> None:
 def test_jobs_for_one_custodian_are_bounded() -> None:
     _, peer = worker(slots=1)
     effects: list[tuple[Effect, ...]] = []
-    for at in range(0, JOBS_PER_CUSTODIAN_LIMIT + 1024, 1024):
+    for at in range(0, JOBS_PER_LEADER_LIMIT + 1024, 1024):
         last = [job(str(at + i)) for i in range(1024)]
         effects.append(assign(peer, *last))
     (rejected,) = sent(effects[-1], Rejected)
