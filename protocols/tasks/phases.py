@@ -29,7 +29,7 @@ from protocols.tasks.dispatch.gate_rounds import GateRounds
 from protocols.tasks.dispatch.kept_calls import KeptCalls
 from protocols.tasks.events import Drained
 from protocols.tasks.hooks import BEFORE_ADVANCE, ENDS_FOLLOWED, SEND, WRITTEN, Hooks
-from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.losses import Losses
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stray_results import StrayResults
@@ -95,7 +95,7 @@ class Phases:
     channels: Channels
     partitions: LedPartitions
     backlog: Backlog
-    attempts: Attempts
+    losses: Losses
     liveness: WorkerLiveness
     commit_outbox: CommitOutbox
     # The side of clients and workers.
@@ -172,7 +172,7 @@ class Phases:
 
         # 7. Keep track of the attempts and tasks that have left.
         if self.liveness.due == NEVER:
-            self.liveness.due = self.attempts.sweep_at(mono)
+            self.liveness.due = self.losses.sweep_at(mono)
         if any(self.imports.work) or self.imports.due <= mono or self.promotion.has_new_transfers:
             self.imports.finish_input(mono)
         if left := self.unloading.left:

@@ -30,11 +30,13 @@ from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
 from protocols.tasks.hooks import Hooks
 from protocols.tasks.ids import Ids
+from protocols.tasks.lifecycle.adoption import Adoption
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.delivery_updates import DeliveryUpdates
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.last_attempts import LastAttempts
+from protocols.tasks.lifecycle.losses import Losses
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.readoption import Readoption
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
@@ -170,8 +172,12 @@ class TaskLeader:
         readoption = Readoption(context, pools, outcomes)
         self.attempts = Attempts(
             context, pools, breakers, exclusion, gate, outcomes, workflow_outcomes, timers, local,
-            self.strays, self.records, readoption, may_submit,
+            self.strays, self.records, readoption,
         )  # fmt: skip
+        adoption = Adoption(context, gate, timers)
+        self.losses = losses = Losses(
+            context, pools, exclusion, gate, outcomes, self.attempts, adoption, may_submit
+        )
         absent = AbsentHosts(context, boot)
         last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes, absent)
         self.reclaiming = Reclaiming(context, gate.pauses, last_attempts)
@@ -188,7 +194,7 @@ class TaskLeader:
         self.task_timers = TaskTimers(
             context, timers, pools, outcomes, self.attempts, self.stopping, gate.pauses
         )
-        self.liveness = WorkerLiveness(context, pools, self.attempts, self.reclaiming)
+        self.liveness = WorkerLiveness(context, pools, self.attempts, losses, self.reclaiming)
         price_book = PriceBook(context, absent, self.records)
         self.staying_costs = staying_costs = StayingCosts(context, local, outcomes, price_book)
         self.quoted = QuotedTasks(
@@ -235,13 +241,13 @@ class TaskLeader:
             local, fork_groups, worker_versions, readoption, self.attempts,
         )  # fmt: skip
         self.resumption = Resumption(
-            context, gate, outcomes, self.attempts, self.submissions, self.stopping, local,
+            context, gate, outcomes, adoption, losses, self.submissions, self.stopping, local,
             open_steps, self.shared,
         )  # fmt: skip
         idle, preparations = IdleTasks(), Preparations()
         self.unloading = Unloading(context, self.questions, pools, exclusion, gate, outcomes, idle)
         self.loader = Loader(
-            context, self.questions, self.attempts, local, open_steps, self.unloading,
+            context, self.questions, adoption, local, open_steps, self.unloading,
             self.begin_recovery,
         )  # fmt: skip
         self.pager = Pager(

@@ -238,7 +238,7 @@ class Tasks(Generic[F]):
             watchers=leader.watchers, dispatcher=leader.dispatcher, exclusion=leader.exclusion,
             promotion=leader.promotion, versions=leader.versions, unloading=leader.unloading,
             channels=leader.channels, kept_calls=leader.kept_calls, partitions=leader.partitions,
-            backlog=leader.backlog, attempts=leader.attempts, liveness=leader.liveness,
+            backlog=leader.backlog, losses=leader.losses, liveness=leader.liveness,
             commit_outbox=leader.outbox, me=me, catalogue=catalogue, watches=watches,
             submissions=self._submissions, imports=self._imports, worker=self._worker,
             board_claims=self._board_claims, outbox=outbox,
@@ -706,7 +706,7 @@ class Tasks(Generic[F]):
         self._leader.pools.loaded(command.peer)
 
     def _on_member_suspected(self, command: MemberSuspected, now: Now) -> None:
-        self._leader.attempts.suspect(command.peer, now)
+        self._leader.losses.suspect(command.peer, now)
 
     def _on_claim_seen(self, command: commands.ClaimSeen, now: Now) -> None:
         self._board_claims.claimed(command)
@@ -952,7 +952,7 @@ class Tasks(Generic[F]):
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[TaskLeader, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
-        messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
+        messages.MoveJobs: lambda of, link, message, now: of.losses.move(link, message, now),
         messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),

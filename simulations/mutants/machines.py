@@ -22,8 +22,9 @@ from protocols.gossip.parameters import GossipParameters
 from protocols.machine import Now
 from protocols.tasks import messages
 from protocols.tasks.commands import LeaseTold
-from protocols.tasks.lifecycle import outcomes, submission
+from protocols.tasks.lifecycle import poison, submission
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.losses import Losses
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
@@ -110,7 +111,7 @@ def _keys_do_not_attach() -> Patch:
 
 
 def _again(method: str) -> Callable[[], Patch]:
-    return lambda: patch.object(Attempts, method, nothing)
+    return lambda: patch.object(Losses, method, nothing)
 
 
 def _runs_twice() -> Patch:
@@ -178,16 +179,16 @@ def _restarts_unnoticed() -> Patch:
 
 def _unswept() -> Patch:
     return Patches(
-        patch.object(Attempts, "sweep", nothing),
-        patch.object(Attempts, "sweep_at", lambda *_: NEVER),
+        patch.object(Losses, "sweep", nothing),
+        patch.object(Losses, "sweep_at", lambda *_: NEVER),
     )
 
 
 def _timeless() -> Patch:
     return Patches(
         patch.object(Hosted, "due", property(lambda _: NEVER, nothing)),
-        patch.object(Attempts, "sweep", nothing),
-        patch.object(Attempts, "sweep_at", lambda *_: NEVER),
+        patch.object(Losses, "sweep", nothing),
+        patch.object(Losses, "sweep_at", lambda *_: NEVER),
     )
 
 
@@ -396,7 +397,7 @@ MACHINE_MUTANTS = (
     ),
     Mutant(
         "a poison task is stopped after three peers",
-        lambda: patch.object(outcomes, "POISON_PEERS", 3),
+        lambda: patch.object(poison, "POISON_PEERS", 3),
         ("everyday",),
     ),
     Mutant("an offer is made once", _offered_once, ("stigmergy",)),

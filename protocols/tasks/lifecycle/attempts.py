@@ -1,25 +1,17 @@
-"""Sends attempts to workers, and handles their heartbeats, results and loss.
+"""Sends attempts to workers, and handles their results. `losses.py` gives up the silent ones.
 
 An attempt is recorded before it is sent, and is current until it is released. A valid result is
 usually accepted even after that, but only from the peer that the attempt was sent to. It is dropped
 if the attempt ran under a lease, the task's undo steps are due or have undone its work, it comes
 with deferred changes to an actor's memory, or it wrote to the blackboard and has a successor.
 
-An attempt that a remote worker may be running is not lost with its peer, but *adrift* for a few
-seconds. It stays current, and moves to the peer at which a fitting worker turns up with it.
-After that it is lost, but `readoption.py` may still take it back.
-
 The leader's term, the leader and the attempt's number tell a current attempt from an outdated one.
 Only exclusive tasks get a fencing token, and `ctx.fencing_token` is 0 for all others.
-
-The worker enforces an attempt's timeout. The leader has a slightly longer one, for workers that
-send heartbeats but never finish.
 
 A result that does not match the skill's schema, or is nested too deeply, counts as `rejected`. Its
 task then falls back to another bidder if it can, and otherwise fails without a retry.
 """
 
-from collections.abc import Callable, Collection, Iterable
 from zlib import crc32
 
 import msgspec
@@ -27,10 +19,10 @@ import msgspec
 from mesh.definitions.limits import WRITTEN_LIMIT
 from mesh.definitions.replay_rules import Rule
 from protocols.errors import Refused
-from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
 from protocols.signals import MISSED_FOR_MS, CompletionObserved
-from protocols.sources import UNKNOWN, handed_by, of_peers
+from protocols.sources import handed_by
 from protocols.tasks.awards import AWARDS_LIMIT, Claim
 from protocols.tasks.bounds import NOTHING, Written, minus
 from protocols.tasks.causes import ENTRY, own_entry_in, under_budgets, without_seen
@@ -51,9 +43,7 @@ from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.messages import (
     ANEW,
-    ANY_PARTITION,
     AWAY,
-    BATCH_LIMIT,
     COMPENSATED,
     DISOWNED,
     MOVING,
@@ -62,18 +52,13 @@ from protocols.tasks.messages import (
     NOT_HELD,
     NOT_STOPPED,
     OTHER_THAN,
-    UNDO,
     USAGE_LIMIT,
     WRITES_MISSING,
-    Adopt,
     Assign,
     AttemptsReplaced,
-    Beat,
     CancelJobs,
     Job,
     JobKey,
-    JobMoved,
-    MoveJobs,
     Outcome,
     Parked,
     Progress,
@@ -83,12 +68,9 @@ from protocols.tasks.messages import (
     WorkflowProgress,
 )
 from protocols.tasks.parameters import (
-    JOBS_PER_LEADER_LIMIT,
     MESSAGE_BYTES,
-    NEVER,
     TERM,
     UNDO_TIMEOUT_MS,
-    WIND_DOWN_NS,
 )
 from protocols.tasks.placement import transitions
 from protocols.tasks.placement.agent_records import AgentRecords
@@ -99,17 +81,14 @@ from protocols.tasks.placement.offers import NAMELESS
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots, pool_of, slots_of
 from protocols.tasks.placement.versions import needed_version
-from protocols.tasks.records import End, TaskSnapshot
+from protocols.tasks.records import End
 from protocols.tasks.skill_specs import fault_of
-from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
+from protocols.tasks.skills.remote_skills import RECONNECT_NS
 from protocols.tasks.state.contributions import with_renamed, with_written
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import scheduled_wall_ns
-from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.task import (
-    CANCELLED,
     CRASHED,
-    DONE,
     EXPIRED,
     FAILED,
     FINISHED,
@@ -122,9 +101,8 @@ from protocols.tasks.state.task import (
     Attempt,
     Pending,
     Task,
-    steps_of,
 )
-from protocols.tasks.state.timers import FAILOVER_GRACE_NS, Timers
+from protocols.tasks.state.timers import Timers
 from protocols.wire import encode
 
 JOB_BYTES = 280
@@ -135,7 +113,7 @@ GIVEN_UP = (*TOLD_TO_STOP, LOST)
 
 
 class Attempts:
-    """Sends a leader's attempts to workers, and handles their results, heartbeats and loss."""
+    """Sends a leader's attempts to workers, stops them, and handles their results."""
 
     def __init__(
         self,
@@ -151,15 +129,11 @@ class Attempts:
         strays: StrayResults,
         records: AgentRecords,
         readoption: Readoption,
-        may_submit: Callable[[str], bool],
     ) -> None:
-        self._may_submit = may_submit
-        """Says whether this peer takes a task of some parent. A draining one takes no new run."""
         self._hooks = context.hooks
         self._records = records
         self.readoption = readoption
         self._parameters = context.parameters
-        self._version = context.version
         self._timers = timers
         self._store, self._partitions = context.store, context.partitions
         self._pools, self._dirty = pools, pools.dirty
@@ -173,10 +147,8 @@ class Attempts:
         self._local = local
         self._strays = strays
         self._outbox = context.outbox
-        self._suspected: dict[bytes, None] = {}
+        self.suspected: dict[bytes, None] = {}
         """Peers with attempts in flight that gossip suspects, and that have been silent since."""
-        self._inherited: dict[bytes, dict[JobKey, None]] = {}
-        """Attempts of earlier leaders that are still to be adopted, by worker."""
         self.vacated: dict[Slots, int] = {}
         """The slots that parked attempts have released in this step."""
 
@@ -217,7 +189,7 @@ class Attempts:
         outbox, partition = self._outbox, tasks[0].partition
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
-        shown = _assigned_lot(pool, lot)
+        shown = assigned_lot(pool, lot)
         running = slots.running
         if len(running) < slots.count:
             slots.heard_at = now.monotonic_ns
@@ -244,7 +216,7 @@ class Attempts:
             job_size += len(memory) + len(task.envelope.sensitive)
             if number > 1:
                 job_size += self._begin_again(task, now)
-            job = self._job(task, attempt, wall, memory)
+            job = self.job_for(task, attempt, wall, memory)
             job_size += len(job.needs) + len(job.inherits) + len(job.cause) + len(job.vector)
             job_size += len(encode(job.sources)) if job.sources else 0
             job_size += 0 if job.event is None else len(encode(job.event))
@@ -273,8 +245,9 @@ class Attempts:
             return slots.claim.agent
         return self._catalogue.agent_for(slots.peer, (pool.skill, pool.version))
 
-    def _job(self, task: Task, attempt: Attempt, wall: int, memory: bytes = b"") -> Job:
-        job = job_of(task, attempt, wall, self._term_of(task), memory)
+    def job_for(self, task: Task, attempt: Attempt, wall: int, memory: bytes = b"") -> Job:
+        """Return the job for an attempt, with what the features add to it."""
+        job = job_of(task, attempt, wall, self._leaders.terms.get(task.partition, TERM), memory)
         for meter in () if job.budget is None else self._hooks.meters:
             if left := meter.allowance(task):
                 job = msgspec.structs.replace(job, left=left)
@@ -283,84 +256,6 @@ class Attempts:
                 if seen := observer.seen_before(task):
                     return msgspec.structs.replace(job, inherits=seen)
         return job
-
-    def _term_of(self, task: Task) -> int:
-        return self._leaders.terms.get(task.partition, TERM)
-
-    def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
-        """Ask a worker to report here on attempts that an earlier leader or process sent it."""
-        keys = [
-            JobKey(task.id, task.current.number)
-            for task in tasks
-            if task.current is not None and task.current.is_restored and not task.current.is_heard
-        ]
-        self._send_adoptions(peer, keys)
-
-    def inherit(self, tasks: Iterable[Task], now: Now) -> None:
-        """After a failover, ask workers to report here on running and abandoned attempts.
-
-        Absent workers are asked when they are back. A worker may not know that its attempt was
-        abandoned, and would wait for the earlier leader for ever. A taker finds the new leader by
-        itself, and only its lease is timed again.
-        """
-        for task in tasks:
-            if task.current is not None and task.current.peer == TAKER:
-                self._timers.lease(task, now, FAILOVER_GRACE_NS)
-            for attempt in task.history if task.partition != LOCAL else ():
-                if attempt.peer == TAKER:
-                    continue
-                if attempt is task.current or attempt.status in GIVEN_UP:
-                    keys = self._inherited.setdefault(attempt.peer, {})
-                    keys[JobKey(task.id, attempt.number)] = None
-                    self._store.adoptions.expect(task, self._leaders.partition_of(task.id))
-                if attempt.status in TOLD_TO_STOP:
-                    self._lingering.add(task, attempt, now)
-        for peer, keys in tuple(self._inherited.items()):
-            self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_LEADER_LIMIT:])
-            if self._catalogue.is_here(peer):
-                self._adopt_given_up(peer)
-
-    def adopt_superfluous(self, copies: Iterable[TaskSnapshot], partition: int) -> None:
-        """Have duplicate attempts stopped, after an import has brought copies of ended tasks.
-
-        This leader adopts the copies' attempts. Their workers answer with a heartbeat, and `beat`
-        cancels the attempts. A task that has failed is left out, because its redrive would take
-        their outcomes for its own.
-        """
-        by_peer: dict[bytes, list[JobKey]] = {}
-        for copy in copies:
-            twin = self._store.tasks.get(copy.accepted.task)
-            if twin is not None and twin.state in (DONE, CANCELLED):
-                for attempt in copy.history:
-                    if not attempt.status or attempt.status in GIVEN_UP:
-                        by_peer.setdefault(attempt.peer, []).append(JobKey(twin.id, attempt.number))
-        for peer, keys in by_peer.items():
-            if self._catalogue.is_here(peer):
-                self._send_adoptions_in(self._leaders.terms[partition], peer, keys)
-
-    def _adopt_given_up(self, peer: bytes) -> None:
-        given_up: list[JobKey] = []
-        for key in self._inherited.pop(peer, ()):
-            task = self._store.tasks.get(key.task)
-            attempt = None if task is None else task.attempt(key.attempt, peer)
-            if task is None or attempt is None or attempt.is_heard:
-                continue
-            if attempt is task.current:
-                self._inherited.setdefault(peer, {})[key] = None
-            elif attempt.status in GIVEN_UP:
-                given_up.append(key)
-        self._send_adoptions(peer, given_up)
-
-    def _send_adoptions(self, peer: bytes, attempts: list[JobKey]) -> None:
-        by_term: dict[int, list[JobKey]] = {}
-        for key in attempts:
-            by_term.setdefault(self._term_of(self._store.tasks[key.task]), []).append(key)
-        for term, keys in by_term.items():
-            self._send_adoptions_in(term, peer, keys)
-
-    def _send_adoptions_in(self, term: int, peer: bytes, keys: list[JobKey]) -> None:
-        for at in range(0, len(keys), BATCH_LIMIT):
-            self._outbox.send(peer, Adopt(term, tuple(keys[at : at + BATCH_LIMIT])), prompt=True)
 
     def touch(self, task: Task) -> None:
         """Mark a task's pool for scheduling, because the task waits for a slot again."""
@@ -427,18 +322,19 @@ class Attempts:
         if attempt is not None:
             attempt.status = "cancelled"
         if attempt is not None and attempt.peer != TAKER:  # A taker is told when it next reports.
-            self._cancel(task, attempt)
+            self.cancel(task, attempt)
             self._lingering.add(task, attempt, now)
         return attempt
 
-    def _cancel(self, task: Task, attempt: Attempt) -> None:
+    def cancel(self, task: Task, attempt: Attempt) -> None:
+        """Tell an attempt's worker to stop it."""
         self._outbox.send_about(task, attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
 
     # Results.
 
     def results(self, link: bytes, message: Results, now: Now) -> None:
         """Handle outcomes from a worker. They are acknowledged once they are stored durably."""
-        self._suspected.pop(link, None)
+        self.suspected.pop(link, None)
         tasks = self._store.tasks
         sums: dict[Slots, list[int]] = {}
         is_blamed = is_for_another = False
@@ -618,7 +514,7 @@ class Attempts:
                 self._dirty[pool_of(task)] = None
                 if message.reason == NOT_HELD:
                     attempt.is_disowned = True
-                    if not self._awaits_worker(task, RECONNECT_NS, now):
+                    if not self.awaits_worker(task, RECONNECT_NS, now):
                         self.readoption.confirm(task, attempt)  # One loss counts only once.
                         self._outcomes.lost(task, "its peer does not have the attempt", now)
                     continue
@@ -670,7 +566,7 @@ class Attempts:
         assert attempt is not None, "one-attempt-out: nothing is out"
         self._dirty[pool_of(task)] = None
         if not attempt.is_over:
-            self._cancel(task, attempt)
+            self.cancel(task, attempt)
         why = "its lease ended, as when the electors are out of reach or their clocks are off"
         self._outcomes.lost(task, why, now)
 
@@ -694,7 +590,7 @@ class Attempts:
         self._dirty[pool] = None
         if outcome.status == LOST:
             is_moving = outcome.error_kind == MOVING
-            if not (is_moving and self._awaits_worker(task, RECONNECT_NS, now, is_moving)):
+            if not (is_moving and self.awaits_worker(task, RECONNECT_NS, now, is_moving)):
                 self._outcomes.lost(task, outcome.error_message, now)
             return
         if outcome.error_kind == DISOWNED:
@@ -762,7 +658,7 @@ class Attempts:
         current = task.current
         if current is not None:
             self._tell_replaced(task, current)
-            self._cancel(task, current)
+            self.cancel(task, current)
             current.status, current.ended_wall = "cancelled", now.wall_ns
         steps = task.steps
         self._outcomes.done(task, attempt, outcome, now)
@@ -816,48 +712,7 @@ class Attempts:
             )
             self._outbox.emit(observed)
 
-    # Heartbeats and progress.
-
-    def beat(self, link: bytes, message: Beat, now: Now) -> None:
-        """Handle a heartbeat, which lists all attempts that a worker holds for this leader.
-
-        Attempts at tasks that have ended are cancelled, because one that was given up while its
-        peer was silent may not even have started yet.
-        """
-        self._suspected.pop(link, None)
-        tasks = self._store.tasks
-        unwanted: dict[int, list[JobKey]] = {}
-        waiting = {(key.task, key.attempt) for key in message.waiting}
-        self._exclusion.still_held(link, message)
-        self._lingering.beat(link, message, now.monotonic_ns)
-        for keys in (message.running, message.parked):
-            for key in keys:
-                task = tasks.get(key.task)
-                if task is None:
-                    if (led := self._partitions.paged_out_as_ended(key.task)) is not None:
-                        unwanted.setdefault(led.number, []).append(key)
-                    continue
-                if task.losses:
-                    self.readoption.reported(link, key.task, key.attempt, now)
-                attempt = task.current
-                if attempt is None or attempt.number != key.attempt:
-                    self.tell_if_replaced(task, key.attempt, link)
-                if attempt is None:
-                    if task.state in FINISHED:
-                        unwanted.setdefault(task.partition, []).append(key)
-                elif attempt.number == key.attempt and attempt.peer == link:
-                    attempt.seen = now.monotonic_ns
-                    attempt.is_heard = True
-                    # A heartbeat can arrive after the report that its attempt has left.
-                    is_kept = attempt.adrift_until and not attempt.is_disowned
-                    if is_kept and self._catalogue.is_here(link):
-                        attempt.adrift_until = 0
-                    if (key.task, key.attempt) in waiting:
-                        attempt.queued_at = now.monotonic_ns
-        for partition, jobs in unwanted.items():
-            for at in range(0, len(jobs), BATCH_LIMIT):
-                cancel = CancelJobs(tuple(jobs[at : at + BATCH_LIMIT]))
-                self._outbox.send_for(partition, link, cancel)
+    # Progress.
 
     def tell_if_replaced(self, task: Task, number: int, peer: bytes) -> None:
         """Send `AttemptsReplaced` to a peer whose attempt was given up and has a successor.
@@ -895,9 +750,10 @@ class Attempts:
             attempt.seen = now.monotonic_ns
             attempt.is_heard = True
             if attempt.is_parked != message.waiting:
-                self._set_parked(task, attempt, message.waiting, now.monotonic_ns)
+                self.set_parked(task, attempt, message.waiting, now.monotonic_ns)
 
-    def _set_parked(self, task: Task, attempt: Attempt, waiting: bool, now: int) -> None:
+    def set_parked(self, task: Task, attempt: Attempt, waiting: bool, now: int) -> None:
+        """Have an attempt release its slot while it is `waiting`, or else take it again."""
         pool = pool_of(task)
         self._dirty[pool] = None
         # It has started, so the attempts ahead of it no longer put off its timeout.
@@ -913,10 +769,8 @@ class Attempts:
             slots.heard_at = now
             self.vacated[slots] = self.vacated.get(slots, 0) + 1
 
-    # Attempts that outlive their peer.
-
-    def _awaits_worker(self, task: Task, for_ns: int, now: Now, is_moving: bool = False) -> bool:
-        """Set an attempt adrift if it can move, and return whether it is still waited for."""
+    def awaits_worker(self, task: Task, for_ns: int, now: Now, is_moving: bool = False) -> bool:
+        """Set an attempt adrift (`losses.py`) if it can move. Return whether it is waited for."""
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
         if attempt.losses or self._catalogue.is_revoked(attempt.peer):
@@ -928,223 +782,20 @@ class Attempts:
             attempt.adrift_until = now.monotonic_ns + for_ns
         return now.monotonic_ns < attempt.adrift_until
 
-    def move(self, link: bytes, message: MoveJobs, now: Now) -> None:
-        """Let attempts continue at the sending peer, to which their workers have reconnected.
-
-        No peer can take over an attempt that its present peer still reports.
-        """
-        if link in self._catalogue.limits:
-            return
-        for asked in message.jobs:
-            key, task = JobKey(asked.task, asked.attempt), self._store.tasks.get(asked.task)
-            if task is None:
-                if (led := self._partitions.paged_out_as_ended(key.task)) is not None:
-                    self._outbox.send_for(led.number, link, JobMoved(key, None))
-                else:  # If it is queued on disk, the next request finds it.
-                    self._partitions.page_in(key.task, ANY_PARTITION, now, can_wait=True)
-                continue
-            attempt, pool = task.current, pool_of(task)
-            fits = (asked.skill, asked.version) == (pool.skill, pool.version)
-            fits = fits and {*pool.requires} <= {*asked.labels} and pool.to in (b"", link)
-            if fits and (lost := self.readoption.candidate(task, key.attempt)) is not None:
-                if not self.readoption.take_back(task, lost, now):
-                    continue
-                attempt = lost
-            if attempt is None or attempt.number != key.attempt:
-                self._outbox.send_about(task, link, JobMoved(key, None))
-                continue
-            if task.lease is not None and not task.lease.ends_ms:
-                continue  # A new leader learns the end of a lease from its first renewal.
-            is_loose = attempt.adrift_until or attempt.losses
-            is_free = is_loose or (attempt.has_moved and attempt.peer == link)
-            if fits and is_free and not has_result(task):
-                if is_loose:
-                    # Its last peer has not said what the attempt was told there.
-                    self._outcomes.rely(task, (UNKNOWN, *of_peers(attempt.peer)), now)
-                    self._move(task, attempt, link, now.monotonic_ns)
-                job = self._job(task, attempt, now.wall_ns)
-                job = msgspec.structs.replace(job, input=NIL, state=NIL, sensitive=b"")
-                self._outbox.send_about(task, link, JobMoved(key, job))
-
-    def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
-        if attempt.is_parked:
-            self._set_parked(task, attempt, False, now)  # Its worker says so again if it is.
-        transitions.move(self._store, task, attempt, peer)
-        attempt.seen, attempt.adrift_until = now, 0
-        attempt.has_moved = attempt.is_heard = True
-        attempt.is_disowned = False
-        self.readoption.confirm(task, attempt)
-        if attempt.lot.startswith(QUOTED):
-            self._gate.touch(task)
-        self._dirty[pool_of(task)] = None
-        self._outbox.touch(task)
-
-    # Losses.
-
-    def suspect(self, peer: bytes, now: Now) -> None:
-        """Mark a peer that gossip suspects, so its silent attempts are given up, not resent."""
-        flights = self._store.flights.get(peer)
-        if flights:
-            self._suspected[peer] = None
-            self._sweep_peer(peer, tuple(flights), now)
-
-    def cleared(self, peer: bytes) -> None:
-        """Stop suspecting a peer that gossip considers alive again.
-
-        Where needed, the peer is asked to report its attempts to this leader (to *adopt* them).
-        """
-        self._suspected.pop(peer, None)
-        self._adopt_given_up(peer)
-        self.adopt(peer, self._store.flights.get(peer, ()))
-
-    def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:
-        """Give up the attempts at a lost peer. `has_ended` means that its process has exited.
-
-        An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
-        """
-        self._suspected.pop(peer, None)
-        self.lost(self._store.flights.get(peer, ()), peer, why, has_ended, now)
-
-    def lost(
-        self, flights: Collection[Task], peer: bytes, why: str, has_ended: bool, now: Now
-    ) -> None:
-        """Give up the attempts that these tasks have at a lost peer.
-
-        An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
-
-        If this leader is stopping too, an attempt with a reservation stays until it counts as
-        silent, which normally leaves it to the next leader. Without subtotals, this one could
-        commit its end, and be gone before it has settled with the principal's budget.
-        """
-        is_stopping_too = not self._may_submit("") and peer not in self._catalogue.members
-        is_stopping_too = is_stopping_too and not self._version.allows("tasks.subtotals")
-        wait_ns = RECONNECT_NS if has_ended else SILENT_RECONNECT_NS
-        for task in flights if has_ended else ():
-            assert task.current is not None, "one-attempt-out: in flight without an attempt"
-            task.current.is_disowned = True
-        tasks = tuple(
-            task
-            for task in flights
-            if not (has_result(task) or self._awaits_worker(task, wait_ns, now))
-            and not (is_stopping_too and _has_reservation(task))
-        )
-        for task in tasks:
-            self._dirty[pool_of(task)] = None
-        self._outcomes.peer_lost(tasks, peer, why, has_ended, now)
-
-    def sweep(self, now: Now) -> None:
-        """Give up the attempts whose heartbeats have stopped, and those that have timed out."""
-        for peer in [peer for peer in self._store.flights if peer != TAKER]:
-            self._sweep_peer(peer, tuple(self._store.flights[peer]), now)
-            self.adopt(peer, self._store.flights.get(peer, ()))
-        for peer in [peer for peer in self._suspected if peer not in self._store.flights]:
-            del self._suspected[peer]
-        silence = self._parameters.beat_ns * self._parameters.silent_beats
-        for task, warning in self._lingering.sweep(now.monotonic_ns, silence):
-            if task.state not in FINISHED and (task.ending is not None or must_compensate(task)):
-                self._outcomes.warn(task, (warning,), now)
-
-    def _sweep_peer(self, peer: bytes, tasks: Iterable[Task], now: Now) -> None:
-        lag_ns = self._outbox.lags.of(peer, now.monotonic_ns)  # of an input, or of a result
-        silence = self._parameters.beat_ns * self._parameters.silent_beats + lag_ns
-        is_suspected = peer in self._suspected
-        again: dict[tuple[Pool, str], list[Job]] = {}
-        for task in tasks:
-            attempt = task.current
-            assert attempt is not None, "one-attempt-out: in flight without an attempt"
-            if has_result(task):
-                continue
-            if self._outbox.is_held(attempt.ticket):
-                # The assignment or its repeat has not left yet, so its timeouts have not started.
-                attempt.started = attempt.seen = now.monotonic_ns
-                continue
-            if task.ending is not None and _delays_undo_steps(task, attempt):
-                self._limit_wind_down(task, attempt, now.monotonic_ns)
-            if lag_ns and not attempt.is_heard:
-                # Its timeout starts when its input has arrived.
-                attempt.queued_at = min(now.monotonic_ns, attempt.started + lag_ns)
-            # A suspect peer answers nobody, so its silence is measured from the first send.
-            is_unheard = is_suspected and not attempt.is_heard
-            last = attempt.started if is_unheard else attempt.seen
-            if attempt.adrift_until or now.monotonic_ns - last >= silence:
-                if attempt.adrift_until or attempt.is_heard or attempt.is_resent or is_suspected:
-                    self._give_up_silent(task, now)
-                else:
-                    attempt.is_resent = True
-                    attempt.seen = now.monotonic_ns
-                    attempt.ticket = self._outbox.latest_ticket(task.partition)
-                    job = self._job(task, attempt, now.wall_ns)
-                    again.setdefault((pool_of(task), attempt.lot), []).append(job)
-            elif task.envelope.timeout_ms:
-                # The worker's timeout starts with the job, which may be queued behind others.
-                patience = _timeout_ms(task) * MILLISECOND_NS * attempt.patience
-                began = max(attempt.started, attempt.queued_at)
-                if now.monotonic_ns - began >= patience + self._parameters.grace_ns + lag_ns:
-                    self._dirty[pool_of(task)] = None
-                    self._cancel(task, attempt)
-                    self._lingering.add(task, attempt, now)
-                    message = (
-                        "the attempt did not answer within its timeout of "
-                        f"{_timeout_ms(task)} ms, or in the grace period after it"
-                    )
-                    self._outcomes.failed(task, "timeout", "Timeout", message, now)
-        for (pool, lot), jobs in again.items():
-            shown = _assigned_lot(pool, lot)
-            for job in jobs:
-                assign = Assign(shown, pool.skill, pool.version, (job,), pool.requires)
-                self._outbox.send_about(self._store.tasks[job.task], peer, assign)
-
-    def _give_up_silent(self, task: Task, now: Now) -> None:
-        if not self._awaits_worker(task, SILENT_RECONNECT_NS, now):
-            self._dirty[pool_of(task)] = None
-            self._outcomes.silent(task, now)
-
-    def _limit_wind_down(self, task: Task, attempt: Attempt, now: int) -> None:
-        """Cancel an attempt that does not suspend, as happens when its event loop is blocked.
-
-        It stays current until its worker reports its end, so the undo steps do not overtake it.
-        """
-        attempt.wind_down_by = attempt.wind_down_by or now + WIND_DOWN_NS
-        if now >= attempt.wind_down_by:
-            self._cancel(task, attempt)
-
-    def sweep_at(self, now: int) -> int:
-        """Return when to next check the attempts for missing heartbeats and timeouts.
-
-        Return `NEVER` if no worker has an attempt, not even one that was told to stop.
-        """
-        flights = self._store.flights
-        is_needed = (flights and (TAKER not in flights or len(flights) > 1)) or (
-            self._lingering.attempts
-        )
-        return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
-
-
-def _has_reservation(task: Task) -> bool:
-    return task.account.tab is not None and task.account.tab.held != NOTHING
-
 
 def _has_successor(task: Task, attempt: Attempt) -> bool:
     """Return whether a later attempt may have begun."""
     return any(each.number > attempt.number and each.status != REFUSED for each in task.history)
 
 
-def _assigned_lot(pool: Pool, lot: str) -> str:
+def assigned_lot(pool: Pool, lot: str) -> str:
     """Return how an assignment names its lot."""
     if lot.startswith(QUOTED):
         return lot + PINNED if pool.to else lot
     return "" if pool.has_no_lots and not lot.startswith(OTHER_THAN) else lot
 
 
-def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:
-    """Return whether an attempt is from before the undo steps were due, and does not run them."""
-    steps = steps_of(task).by_place
-    if attempt.number == steps_of(task).status.undo_attempt or UNDO not in steps:
-        return False
-    return attempt.started_wall < steps[UNDO].ended_wall_ns and not any(map(is_undo, steps))
-
-
-def _timeout_ms(task: Task) -> int:
+def timeout_ms_of(task: Task) -> int:
     """Return the timeout of an attempt. A caller cannot shorten that of the undo steps."""
     timeout_ms, known = task.envelope.timeout_ms, task.pool.known
     if not timeout_ms or task.ending is None:
@@ -1173,7 +824,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
         )
     return Job(
         task.id, term, attempt.number, task.input,
-        _timeout_ms(task), deadline_ms,
+        timeout_ms_of(task), deadline_ms,
         envelope.depth, envelope.traceparent, envelope.parent, envelope.space,
         envelope.principal, bool(task.suspicions), attempt.token,
         task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,

@@ -4,6 +4,7 @@ from protocols.machine import Now
 from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.losses import Losses
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.messages import Beat
 from protocols.tasks.parameters import LATE_NS, MEMBERS_LIMIT, NEVER
@@ -16,11 +17,17 @@ class WorkerLiveness(TimedPart):
     """Watches the peers that run this leader's attempts."""
 
     def __init__(
-        self, context: LeaderContext, pools: Pools, attempts: Attempts, reclaiming: Reclaiming
+        self,
+        context: LeaderContext,
+        pools: Pools,
+        attempts: Attempts,
+        losses: Losses,
+        reclaiming: Reclaiming,
     ) -> None:
         self._parameters = context.parameters
         self._pools = pools
         self._attempts = attempts
+        self._losses = losses
         self._reclaiming = reclaiming
         self._boots: dict[bytes, int] = {}
         self.due = NEVER
@@ -32,7 +39,7 @@ class WorkerLiveness(TimedPart):
         The heartbeat keeps those attempts alive, may have waiting ones taken back, and corrects
         the number of slots that this leader assumes the worker to have.
         """
-        self._attempts.beat(link, message, now)
+        self._losses.beat(link, message, now)
         self._reclaiming.beat(link, message, now)
         adjust_assumed_slots(self._pools, link, message)
 
@@ -47,15 +54,15 @@ class WorkerLiveness(TimedPart):
             del self._boots[next(iter(self._boots))]
         if before is not None and member.boot > before:
             self._pools.peer_down(member.peer)
-            self._attempts.peer_lost(member.peer, "its peer was started again", True, now)
+            self._losses.peer_lost(member.peer, "its peer was started again", True, now)
         self._pools.touch_spread()
-        self._attempts.cleared(member.peer)
+        self._losses.cleared(member.peer)
 
     def member_down(self, member: MemberDown, now: Now) -> None:
         """Retry elsewhere the attempts of a member that is gone, or whose process has ended."""
         self._pools.peer_down(member.peer)
         why = f"its peer is gone: {member.reason}"
-        self._attempts.peer_lost(member.peer, why, member.has_ended, now)
+        self._losses.peer_lost(member.peer, why, member.has_ended, now)
         self._pools.touch_spread()
 
     def forget_peer(self, peer: bytes) -> None:
@@ -71,4 +78,4 @@ class WorkerLiveness(TimedPart):
             self.due = mono + self._parameters.beat_ns
         elif self.due <= mono:
             self.due = NEVER
-            self._attempts.sweep(now)
+            self._losses.sweep(now)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.adoption import Adoption
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
@@ -54,7 +54,7 @@ class Loader(Part):
         self,
         context: LeaderContext,
         questions: Questions,
-        attempts: Attempts,
+        adoption: Adoption,
         local: LocalStore,
         open_steps: OpenSteps,
         unloading: Unloading,
@@ -64,7 +64,7 @@ class Loader(Part):
         self._store = context.store
         self._questions = questions
         self._partitions = context.partitions
-        self._attempts = attempts
+        self._adoption = adoption
         self._local = local
         self._open_steps = open_steps
         self._unloading = unloading
@@ -262,7 +262,7 @@ class Loader(Part):
         recovery.finish()
         self._questions.imported({each.task.accepted.task for each in tasks})
         copies = [each.task for each in left_out]
-        self._attempts.adopt_superfluous(copies, partition)
+        self._adoption.adopt_superfluous(copies, partition)
         self._pass_on_messages([*dropped, *copies], now)
 
     def _pass_on_messages(self, calls: Iterable[TaskSnapshot], now: Now) -> None:

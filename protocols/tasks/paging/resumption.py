@@ -4,7 +4,8 @@ from collections.abc import Container, Iterable
 
 from protocols.machine import Now
 from protocols.tasks.context import LeaderContext
-from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.adoption import Adoption
+from protocols.tasks.lifecycle.losses import Losses
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
@@ -24,7 +25,8 @@ class Resumption:
         context: LeaderContext,
         gate: Gate,
         outcomes: Outcomes,
-        attempts: Attempts,
+        adoption: Adoption,
+        losses: Losses,
         submissions: Submissions,
         stopping: Stopping,
         local: LocalStore,
@@ -35,7 +37,8 @@ class Resumption:
         self._store = context.store
         self._gate = gate
         self._outcomes = outcomes
-        self._attempts = attempts
+        self._adoption = adoption
+        self._losses = losses
         self._submissions = submissions
         self._stopping = stopping
         self._local = local
@@ -72,12 +75,12 @@ class Resumption:
         for task in tasks:
             if task.current is not None and task.current.is_restored and task.current.peer != TAKER:
                 flights.setdefault(task.current.peer, []).append(task)
-        self._attempts.inherit(tasks, now)
+        self._adoption.inherit(tasks, now)
         for peer, out in flights.items():
             if self._catalogue.is_gone(peer):
-                self._attempts.lost(out, peer, "its peer is gone", False, now)
+                self._losses.lost(out, peer, "its peer is gone", False, now)
             else:
-                self._attempts.adopt(peer, out)
+                self._adoption.adopt(peer, out)
         self._open_steps.restored(tasks, now)
         self._stopping.restored(tasks, now)
         self._shared.restored(tasks, now.monotonic_ns)

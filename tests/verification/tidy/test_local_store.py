@@ -25,7 +25,7 @@ EXCEPTIONS = {
         Stopping._left_to_unwind ResidentTasks.postpones ResidentTasks.clear_steps Backlog.divert
     """,
     "Only a partition's tasks go on at another leader.": """
-        Attempts._bind Attempts.inherit Attempts._would_know Checks.group Submissions.accept
+        Attempts._bind Adoption.inherit Attempts._would_know Checks.group Submissions.accept
     """,
     "A partition's copy of a call counts for more than a local one.": """
         LedPartitions.page_in LedPartitions.resident KeyClaims._is_overtaken Surveys.listed
