@@ -68,6 +68,8 @@ class EndsHaveReasons:
         """By keyed task. A request that was never answered may have started its deadline."""
         self._asked: dict[str, tuple[TaskSpec, Instant]] = {}
         """What was accepted, and when it was first asked for."""
+        self._rivals: dict[str, list[tuple[TaskSpec, Instant]]] = {}
+        """The unanswered requests with the same key, any of which may have created the task."""
         self._due: dict[str, Instant] = {}
         self._cancelled: dict[str, None] = {}
         self._cancelled_chains: set[str] = set()
@@ -116,6 +118,13 @@ class EndsHaveReasons:
             self._skipped_before.setdefault(task, world.skipped_ns)
             asked_at = min(self._asked_at.get(each, world.now) for each in requests)
             self._asked[task] = (spec, asked_at)
+            self._rivals[task] = [
+                (other, self._asked_at[each])
+                for each in requests
+                if each != event.request and each in self._asked_at
+                for other in world.requests[each]
+                if other.key and world.turns.keyed_id(other) == keyed
+            ]
             if task in world.promises.shared and (
                 world.workflows.is_undoing(world, task) or world.shows_end(task, (CANCELLED,))
             ):
@@ -186,10 +195,12 @@ class EndsHaveReasons:
         if state == "expired":
             if settled.error_kind == "QueueTimeout":
                 spec = msgspec.structs.replace(spec, deadline_ms=_queue_age_ms(world, spec.skill))
-            early_ns = _early_ns(world, task, spec, asked_at)
-            earliest = asked_at + spec.deadline_ms * MILLISECOND_NS - early_ns
-            skipped_ns = world.skipped_ns - self._skipped_before[task]
-            if not spec.deadline_ms or world.now + skipped_ns < earliest:
+            now = world.now + world.skipped_ns - self._skipped_before[task]
+            if not any(
+                it.deadline_ms
+                and now >= at + it.deadline_ms * MILLISECOND_NS - _early_ns(world, task, it, at)
+                for it, at in ((spec, asked_at), *self._rivals[task])
+            ):
                 raise Violation(f"reasoned-end: {task} expired before its deadline")
         elif state == "cancelled":
             is_with_chain = not self._cancelled_chains.isdisjoint(message.split())

@@ -293,6 +293,18 @@ def test_a_deadline_runs_from_an_asking_that_had_no_answer(is_refused: bool) -> 
         stage.tell(settled("expired"))
 
 
+@pytest.mark.parametrize(("after_ms", "is_early"), [(100, False), (99, True)])
+def test_an_unanswered_request_with_the_same_key_may_have_set_the_deadline(after_ms, is_early):
+    stage = Stage(lambda: EndsHaveReasons(can_fail=False))
+    spec = msgspec.structs.replace(SPEC, key="k")
+    stage.world.requests.update({1: (msgspec.structs.replace(spec, deadline_ms=100),), 2: (spec,)})
+    stage.tell(Asked(1))
+    stage.world.run(after_ms * MILLISECOND_NS)
+    stage.tell(Asked(2), TasksAccepted(2, ("t",), "work", ""))
+    with pytest.raises(Violation, match="reasoned-end") if is_early else nullcontext():
+        stage.tell(settled("expired"))
+
+
 def test_a_cancelled_task_that_turns_done_is_caught() -> None:
     stage = Stage(CancelledStaysCancelled)
     stage.tell(CancelAnswered(3, "t", "cancelled"), settled())
