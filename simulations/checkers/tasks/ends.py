@@ -68,8 +68,8 @@ class EndsHaveReasons:
         """By keyed task. A request that was never answered may have started its deadline."""
         self._asked: dict[str, tuple[TaskSpec, Instant]] = {}
         """What was accepted, and when it was first asked for."""
-        self._rivals: dict[str, list[tuple[TaskSpec, Instant]]] = {}
-        """The unanswered requests with the same key, any of which may have created the task."""
+        self._creators: dict[str, list[tuple[TaskSpec, Instant]]] = {}
+        """The requests that may have created a task, each with its own options and time."""
         self._due: dict[str, Instant] = {}
         self._cancelled: dict[str, None] = {}
         self._cancelled_chains: set[str] = set()
@@ -118,7 +118,7 @@ class EndsHaveReasons:
             self._skipped_before.setdefault(task, world.skipped_ns)
             asked_at = min(self._asked_at.get(each, world.now) for each in requests)
             self._asked[task] = (spec, asked_at)
-            self._rivals[task] = [
+            self._creators[task] = [(spec, self._asked_at.get(event.request, world.now))] + [
                 (other, self._asked_at[each])
                 for each in requests
                 if each != event.request and each in self._asked_at
@@ -184,7 +184,7 @@ class EndsHaveReasons:
             raise Violation(f"{rule}: {task} went on for its undo steps, and is {state} without")
         if task not in self._asked:
             return
-        spec, asked_at = self._asked[task]
+        spec, _ = self._asked[task]
         has_parent = bool(spec.parent)
         if not self._can_fail and self._is_late(world, task):
             late_ns = world.now - self._due[task]
@@ -193,13 +193,15 @@ class EndsHaveReasons:
         if world.turns.explains(settled):
             return
         if state == "expired":
+            creators = self._creators[task]
             if settled.error_kind == "QueueTimeout":
                 spec = msgspec.structs.replace(spec, deadline_ms=_queue_age_ms(world, spec.skill))
+                creators = [(spec, at) for _, at in creators]
             now = world.now + world.skipped_ns - self._skipped_before[task]
             if not any(
                 it.deadline_ms
                 and now >= at + it.deadline_ms * MILLISECOND_NS - _early_ns(world, task, it, at)
-                for it, at in ((spec, asked_at), *self._rivals[task])
+                for it, at in creators
             ):
                 raise Violation(f"reasoned-end: {task} expired before its deadline")
         elif state == "cancelled":

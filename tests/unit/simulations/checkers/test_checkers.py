@@ -305,6 +305,17 @@ def test_an_unanswered_request_with_the_same_key_may_have_set_the_deadline(after
         stage.tell(settled("expired"))
 
 
+def test_a_deadline_does_not_run_from_another_request_that_had_none():
+    stage = Stage(lambda: EndsHaveReasons(can_fail=False))
+    spec = msgspec.structs.replace(SPEC, key="k")
+    stage.world.requests.update({1: (spec,), 2: (msgspec.structs.replace(spec, deadline_ms=100),)})
+    stage.tell(Asked(1))
+    stage.world.run(100 * MILLISECOND_NS)
+    stage.tell(Asked(2), TasksAccepted(2, ("t",), "work", ""))
+    with pytest.raises(Violation, match="reasoned-end"):
+        stage.tell(settled("expired"))
+
+
 def test_a_cancelled_task_that_turns_done_is_caught() -> None:
     stage = Stage(CancelledStaysCancelled)
     stage.tell(CancelAnswered(3, "t", "cancelled"), settled())
