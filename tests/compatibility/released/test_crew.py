@@ -1,7 +1,6 @@
 """A crew of the last release is killed in mid-run, and today's code finishes its backlog."""
 
 import fcntl
-import json
 import os
 import signal
 from collections import Counter
@@ -58,11 +57,8 @@ def test_nothing_lands_twice_or_is_paid_for_twice(release, is_peer_killed, tmp_p
         until(lambda: (shop.notes / "working").exists(), "an attempt")
         before, tip = shop.show(), shop.git("rev-parse", "crew/backlog")
         (peer,) = Path(shop.env["XDG_STATE_HOME"]).glob("**/peers/peer-1")
-        (row,) = map(
-            json.loads, shop.mesh("peers", "--json", "--dir", str(peer.parents[1])).splitlines()
-        )
         if is_peer_killed:
-            os.kill(row["pid"], signal.SIGKILL)
+            os.kill(int((peer / "pid").read_text().split()[0]), signal.SIGKILL)
         run.process.kill()
         await_end(peer)
         assert (shop.landed(), read_version(peer)) == (["landed"], release.mesh_version)

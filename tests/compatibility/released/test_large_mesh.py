@@ -146,4 +146,5 @@ def test_it_loses_nothing_and_ends_with_few_links():
         assert [it for it in findings if it["level"] == "problem" or "blamed" in it["found"]] == []
         assert [it["level"] for it in findings if it["check"] == "checksums"] == ["ok"]
         logs = {name: (folder / "mesh/peers" / name / "peer.log").read_text() for name in NAMES}
-        assert [name for name, log in logs.items() if "Traceback" in log] == []
+        failed = [f"{name}: {log}" for name, log in logs.items() if "Traceback" in log]
+        assert not failed, "\n".join(failed)
