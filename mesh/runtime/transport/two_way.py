@@ -155,11 +155,11 @@ class TwoWay:
 
     async def run(self) -> None:
         """Serve the two-way links until cancelled."""
-        try:
-            async with trio.open_nursery() as self._nursery:
+        async with trio.open_nursery() as self._nursery:
+            try:
                 await trio.sleep_forever()
-        finally:
-            self._nursery = None
+            finally:
+                self._nursery = None  # Other tasks still run between its closing and its end.
 
     def _deliver(self, key: str, frame: bytes, end: _End) -> None:
         peer = self._admitted.peer_of(key)

@@ -1,5 +1,6 @@
 """Two-way links over real sockets, for a peer that advertises a port at which nobody listens."""
 
+import itertools
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -134,3 +135,19 @@ async def test_closing_it_tells_the_relay_and_asking_again_opens_another() -> No
         assert laptop.core.two_way == [TwoWayChanged(server.id, "open")] * 2
         server.say(laptop, pack(1))
         await laptop.core.until(lambda: bool(laptop.core.heard))
+
+
+async def test_the_core_may_ask_for_a_link_at_any_moment_of_the_transports_stop() -> None:
+    async def keep_asking(laptop: Neighbour) -> None:
+        for number in itertools.count():
+            laptop.transport.execute(OpenTwoWay(number.to_bytes(32, "big")))
+            await trio.lowlevel.checkpoint()
+
+    for _ in range(20):  # Trio runs its tasks in a random order.
+        laptop, _ = pair()
+        async with trio.open_nursery() as nursery:
+            async with laptop.up():
+                await trio.testing.wait_all_tasks_blocked()
+                nursery.start_soon(keep_asking, laptop)
+            nursery.cancel_scope.cancel()
+        assert set(states(laptop)) == {"closed"}
