@@ -24,10 +24,13 @@ LOCKS = {
     "threading.Semaphore": threading.Semaphore(1),
 }
 SHOP = """
+import gc
+
 from mesh import Agent, Context
 from mesh.testing import explore
 
 shop = Agent("shop")
+gc.disable()  # A collection just after `breakpoint()` would make pdb stop in its callback.
 
 def charge(cents):
     breakpoint()
