@@ -54,7 +54,7 @@ def function_of(nodeid):
     return module, name.partition("[")[0]
 
 
-def _queued_s():
+def queued_s():
     """How long this process has waited for a processor, so that a busy machine matters less."""
     if not SCHEDULER_STATISTICS.exists():
         return 0.0
@@ -69,12 +69,12 @@ class Recorder:
         self._reports = defaultdict(list)
 
     def pytest_runtest_logstart(self):
-        self._queued_s = _queued_s()
+        self._queued_s = queued_s()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self):
         report = yield
-        before, self._queued_s = self._queued_s, _queued_s()
+        before, self._queued_s = self._queued_s, queued_s()
         report.seconds = max(0.0, report.duration - (self._queued_s - before))
         return report
 

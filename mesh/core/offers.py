@@ -44,7 +44,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """What stands at ``mesh/offers/CUSTODIAN/TAG``."""
+    """What stands at ``mesh/offers/LEADER/TAG``."""
 
     skill: Text
     version: Text
@@ -55,7 +55,7 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 class ClaimMark(msgspec.Struct, frozen=True):
-    """What stands at ``mesh/claims/CUSTODIAN/TAG/CLAIMER``."""
+    """What stands at ``mesh/claims/LEADER/TAG/CLAIMER``."""
 
     number: Count
     places: Count
@@ -64,7 +64,7 @@ class ClaimMark(msgspec.Struct, frozen=True):
 
 def offer_written(event: OfferPosted) -> WriteBoard:
     """The write that leaves an offer's mark."""
-    key = f"{OFFERS}{text_id(event.custodian)}/{event.tag}"
+    key = f"{OFFERS}{text_id(event.leader)}/{event.tag}"
     avoid = tuple(map(text_id, event.avoid[:64]))
     mark = Offer(event.skill, event.version, event.number, event.units, event.requires, avoid)
     return _write(key, mark)
@@ -72,7 +72,7 @@ def offer_written(event: OfferPosted) -> WriteBoard:
 
 def claim_written(event: PlacesClaimed) -> WriteBoard:
     """The write that leaves a claim's mark."""
-    key = f"{CLAIMS}{text_id(event.custodian)}/{event.tag}/{text_id(event.claimer)}"
+    key = f"{CLAIMS}{text_id(event.leader)}/{event.tag}/{text_id(event.claimer)}"
     return _write(key, ClaimMark(event.number, event.places, event.load_ms))
 
 
@@ -102,14 +102,14 @@ def _mark_seen(key: str, entry: Entry | None) -> Seen | None:
     parts = key.split("/")[2:]
     if len(parts) != 2 + key.startswith(CLAIMS):
         return None
-    custodian = _peer(parts[0])
-    if custodian is None:
+    leader = _peer(parts[0])
+    if leader is None:
         return None
     tag = parts[1]
     if len(parts) == 2:
         if entry is None:
-            return OfferGone(custodian, tag)
-        return _offer_seen(custodian, tag, entry) if entry.writer == custodian else None
+            return OfferGone(leader, tag)
+        return _offer_seen(leader, tag, entry) if entry.writer == leader else None
     claimer = _peer(parts[2])
     if entry is None or claimer is None or entry.writer != claimer:
         return None
@@ -117,17 +117,17 @@ def _mark_seen(key: str, entry: Entry | None) -> Seen | None:
         claim = msgspec.msgpack.decode(entry.value, type=ClaimMark)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
         return None
-    return ClaimSeen(custodian, tag, claimer, claim.number, claim.places, claim.load_ms)
+    return ClaimSeen(leader, tag, claimer, claim.number, claim.places, claim.load_ms)
 
 
-def _offer_seen(custodian: bytes, tag: str, entry: Entry) -> OfferSeen | None:
+def _offer_seen(leader: bytes, tag: str, entry: Entry) -> OfferSeen | None:
     try:
         offer = msgspec.msgpack.decode(entry.value, type=Offer)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
         return None
     avoid = tuple(peer for peer in map(_peer, offer.avoid) if peer is not None)
     return OfferSeen(
-        custodian, tag, offer.skill, offer.version, offer.requires, offer.number, offer.units,
+        leader, tag, offer.skill, offer.version, offer.requires, offer.number, offer.units,
         avoid,
     )  # fmt: skip
 

@@ -245,7 +245,7 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
 
 
 def _is_hosted(world: World, view: TaskView) -> bool:
-    leader = world.by_id[view.custodian].core
+    leader = world.by_id[view.leader].core
     to = b"" if leader is None else leader.tasks.named_peer(view.task)
     return any(
         (spec.name, spec.version) == (view.skill, view.version)

@@ -503,7 +503,7 @@ class Reactions(Feeder[Share]):
     def _portion(self, share: Share, room: int) -> Iterator[tuple[str, bool]]:
         """Yield the keys to look at, and whether each is at the head of the queue.
 
-        The queue gets half of a portion, and changes and the scan take turns in the rest.
+        The queue gets half of a portion, and changes and the scan alternate in the rest.
         """
         for queued in share.first_queued(min(room, (self._events + 1) // 2)):
             if self._may_read:

@@ -328,7 +328,7 @@ class Share:
     def count_dropped(self, kind: DropKind, key: str, wall_ms: int) -> None:
         """Count work that the reaction has dropped at a key, and store the latest such key.
 
-        `kind` tells whether an entry expired before its turn, a write-back was dropped, or a join
+        `kind` tells whether an entry expired before its task, a write-back was dropped, or a join
         ran without all its parts.
         """
         count, _, _ = self.history.dropped.get(kind, (0, 0, ""))

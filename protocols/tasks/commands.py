@@ -156,7 +156,7 @@ class AwaitTasks(msgspec.Struct, frozen=True):
     Ends that were reported before are reported again.
     """
 
-    custodian: bytes
+    leader: bytes
     tasks: tuple[str, ...]
 
 
@@ -252,7 +252,7 @@ class JobsGiven(msgspec.Struct, frozen=True):
 class JobParked(msgspec.Struct, frozen=True):
     """An attempt here gives up its slot to wait for a child (`waiting`), or wants the slot back."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     waiting: bool
@@ -311,7 +311,7 @@ class BringJobs(msgspec.Struct, frozen=True):
 class JobProgress(msgspec.Struct, frozen=True):
     """A running attempt here reports its progress. `fraction` is in millionths."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     fraction: int
@@ -371,7 +371,7 @@ class OfferSeen(msgspec.Struct, frozen=True):
     This belongs to the strategy ``board``. The fields are those of `OfferPosted`.
     """
 
-    custodian: bytes
+    leader: bytes
     tag: str
     skill: str
     version: str
@@ -384,7 +384,7 @@ class OfferSeen(msgspec.Struct, frozen=True):
 class OfferGone(msgspec.Struct, frozen=True):
     """Reports that a leader's offer of tasks has ended or was removed from the blackboard."""
 
-    custodian: bytes
+    leader: bytes
     tag: str
 
 
@@ -394,7 +394,7 @@ class ClaimSeen(msgspec.Struct, frozen=True):
     This belongs to the strategy ``board``. The fields are those of `PlacesClaimed`.
     """
 
-    custodian: bytes
+    leader: bytes
     tag: str
     claimer: bytes
     number: int

@@ -107,7 +107,7 @@ class ChildrenAccepted(msgspec.Struct, frozen=True, tag="tasks.children-accepted
 
     request: int
     tasks: tuple[str, ...]
-    custodian: bytes = b""
+    leader: bytes = msgspec.field(default=b"", name="custodian")
     """For a handler, the peer that sent its job. `ChildrenSettled` names the same peer."""
     copies: int = 1
     """The number of disks that store them."""
@@ -117,7 +117,7 @@ class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled")
     """The outcomes of tasks that a client or handler at this peer awaits, from their leader."""
 
     settled: tuple[Settled, ...]
-    custodian: bytes = b""
+    leader: bytes = msgspec.field(default=b"", name="custodian")
     """As in `ChildrenAccepted`; empty where clients await them."""
 
 
@@ -369,7 +369,7 @@ class TaskView(msgspec.Struct, frozen=True):
     strategy: str
     parent: str
     traceparent: str
-    custodian: bytes
+    leader: bytes = msgspec.field(name="custodian")
     accepted_wall_ns: int
     settled_wall_ns: int
     value: msgspec.Raw
@@ -687,13 +687,13 @@ class BreakerView(msgspec.Struct, frozen=True):
 
 
 class OfferPosted(msgspec.Struct, frozen=True, tag="tasks.offer-posted"):
-    """Asks to write on the blackboard that this leader (`custodian`) has tasks for idle peers.
+    """Asks to write on the blackboard that this leader has tasks for idle peers.
 
     This belongs to the strategy ``board``, in which peers claim work instead of bidding for it.
     `units` is the total number of places wanted under `number`. `tag` names the skill's offer.
     """
 
-    custodian: bytes
+    leader: bytes = msgspec.field(name="custodian")
     tag: str
     skill: str
     version: str
@@ -710,7 +710,7 @@ class PlacesClaimed(msgspec.Struct, frozen=True, tag="tasks.places-claimed"):
     `claimer` is this peer, and `places` is how many it has claimed of that offer in all.
     """
 
-    custodian: bytes
+    leader: bytes = msgspec.field(name="custodian")
     tag: str
     claimer: bytes
     number: int
@@ -796,7 +796,7 @@ class RosterReceived(msgspec.Struct, frozen=True, tag="tasks.roster-received"):
 class RunJob(msgspec.Struct, frozen=True):
     """One attempt to run here. Durations are the remaining milliseconds; 0 for none."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     term: int
     attempt: int

@@ -657,7 +657,7 @@ class Tasks(Generic[F]):
         self._leader.unloading.leave(self._leader.promotion.freeze_open_runs())
 
     def _on_await(self, command: commands.AwaitTasks, now: Now) -> None:
-        self._watches.add(command.custodian, command.tasks, b"", now.monotonic_ns)
+        self._watches.add(command.leader, command.tasks, b"", now.monotonic_ns)
 
     def _on_attach(self, command: commands.AttachTasks, now: Now) -> None:
         mono = now.monotonic_ns
@@ -710,7 +710,7 @@ class Tasks(Generic[F]):
 
     def _on_claim_seen(self, command: commands.ClaimSeen, now: Now) -> None:
         self._board_claims.claimed(command)
-        if command.custodian == self._me:
+        if command.leader == self._me:
             pool = self._leader.pools.claimed(command, now.monotonic_ns)
             if pool is not None:
                 self._leader.pools.touch(pool)

@@ -5,7 +5,7 @@ started, and its end is committed together with the release of its key. A delive
 stand-in without a parent (`actors/calls.py`).
 
 Held events are a linked list of small rows for each key. They are not tasks, so they cost no
-memory, are bounded by the retention, and take the version that is deployed when their turn comes.
+memory, are bounded by the retention, and take the version that is deployed when they become tasks.
 
 A subscription starts up to 256 deliveries at once. If they are all still unfinished after a second,
 it starts more, because those deliveries may be waiting for people or for retries. That stops at

@@ -37,16 +37,16 @@ class Meddler(Adversary):
         for other in world.honest:
             if other.workers is None:
                 continue
-            for custodian, task, attempt in tuple(other.workers.handlings):
-                keeper = world.by_id[custodian]
+            for leader, task, attempt in tuple(other.workers.handlings):
+                keeper = world.by_id[leader]
                 if keeper.liar is None and keeper.core is not None and rng.random() < 0.2:
-                    self._meddle(world, peer, other.peer, custodian, JobKey(task, attempt))
+                    self._meddle(world, peer, other.peer, leader, JobKey(task, attempt))
                     self._provable += _knows_all_attempts(world, keeper, task)
         if self._provable >= NOTICED_AFTER:
             self.offences = ("never given",)
 
     def _meddle(
-        self, world: World, peer: SimulatedPeer, worker: bytes, custodian: bytes, key: JobKey
+        self, world: World, peer: SimulatedPeer, worker: bytes, leader: bytes, key: JobKey
     ) -> None:
         world.coverage["a liar meddles with an attempt"] += 1
         rng = world.faults_rng
@@ -57,7 +57,7 @@ class Meddler(Adversary):
             for each in keys
         )
         batch = rng.getrandbits(40)
-        to_custodian = (
+        to_leader = (
             Results(batch, outcomes),
             Rejected("", keys, "busy"),
             Parked(keys, rng.random() < 0.5),
@@ -65,7 +65,7 @@ class Meddler(Adversary):
             Progress(key.task, key.attempt, 500_000, "nearly"),
         )
         to_worker = (CancelJobs(keys), ResultsAck((batch, (1 << 32) + 1, (1 << 32) + 2)))
-        world.inject(peer, custodian, tuple(encode(each) for each in to_custodian))
+        world.inject(peer, leader, tuple(encode(each) for each in to_leader))
         world.inject(peer, worker, tuple(encode(each) for each in to_worker))
 
 

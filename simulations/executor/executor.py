@@ -78,7 +78,7 @@ class Job:
         """Takes the job's number, the core's request to run it, and the skill that runs it."""
         self.number = number
         self.run = run
-        self.key: Key = (run.custodian, run.task, run.attempt)
+        self.key: Key = (run.leader, run.task, run.attempt)
         self.skill = hosted.skill
         self.agent = hosted.agent
         self.queue = hosted.key
@@ -574,7 +574,7 @@ class HandlerExecutor:
                 self.agents.probe.ended(self._peer.name, job, end)
             is_outage = outcome.workflow is not None and outcome.workflow.outage is not None
             self._world.observe(self._peer, JobFinished(*job.key, end.status, is_outage))
-            self._peer.submit(JobsEnded(((job.run.custodian, outcome),)))
+            self._peer.submit(JobsEnded(((job.run.leader, outcome),)))
 
         self._unless_dead(max(self._latency_ns(job), job.ends_after - self._world.now), told)
 

@@ -101,7 +101,7 @@ class _TimedWorkers(Workers):
         raw = msgspec.Raw(msgspec.msgpack.encode(value))
         self._world.observe(self._peer, JobFinished(*handling.key, "ok"))
         end = Outcome(job.task, job.attempt, "ok", raw, elapsed_us, "", "")
-        self._say(JobsEnded(((job.custodian, end),)))
+        self._say(JobsEnded(((job.leader, end),)))
 
 
 class _Settled:
@@ -173,8 +173,8 @@ def measure(
     settled = _Settled()
     conditions = NetworkConditions(delay_least_ns=one_way_ns, delay_most_ns=one_way_ns)
     world = World(seed, len(batch.speeds) + 1, settings, conditions, checkers=(settled,))
-    *workers, custodian = world.peers
-    custodian.start(())
+    *workers, leader = world.peers
+    leader.start(())
     for peer, speed in zip(workers, batch.speeds, strict=True):
         peer.speed = speed
         peer.start((ModelledSkill("work", 1, timeout_ms=60_000),))
@@ -183,7 +183,7 @@ def measure(
     world.run(SETTLING_NS)
     begun = world.now
     refused = world.submit(
-        custodian, SubmitTasks(0, _specs(batch, known), is_awaited=True), lambda _: None
+        leader, SubmitTasks(0, _specs(batch, known), is_awaited=True), lambda _: None
     )
     assert refused is None, f"the batch is refused: {refused}"
     tasks = len(batch.durations)

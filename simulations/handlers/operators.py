@@ -54,7 +54,7 @@ class Operators:
         """Follow the attempts."""
         if isinstance(event, JobHanded):
             self._latest = event
-            if (event.custodian, event.task, event.attempt) in self._forbidden:
+            if (event.leader, event.task, event.attempt) in self._forbidden:
                 raise Violation(f"paused-stays-put: {peer.name} runs {event.task}")
         elif isinstance(event, CancelAsked):
             self._cancelled.add(("task", event.task))

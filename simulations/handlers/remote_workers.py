@@ -54,8 +54,8 @@ class _Worker(Workers):
 
     def _say(self, command: msgspec.Struct) -> None:
         assert isinstance(command, JobsEnded), "modelled handlers say nothing else"
-        for custodian, end in command.ends:
-            self.host.fleet.end(self.host.numbers.pop((custodian, end.task, end.attempt), 0))
+        for leader, end in command.ends:
+            self.host.fleet.end(self.host.numbers.pop((leader, end.task, end.attempt), 0))
         super()._say(command)
 
     def go_on(self, run: RunJob) -> None:
@@ -138,13 +138,13 @@ class _Host:
             self._world.coverage["an attempt that a worker brings is superseded"] += 1
         elif worker is None or worker not in self.workers:
             end = Outcome(run.task, run.attempt, LOST, NIL, 0)
-            self._world.after(0, partial(self._tell, JobsEnded(((run.custodian, end),))))
+            self._world.after(0, partial(self._tell, JobsEnded(((run.leader, end),))))
         else:
             self._world.coverage["an attempt outlives its peer"] += not is_owed
             self._world.coverage["an attempt outlasts an outage"] += is_owed
             self._owed.pop(run.task, None)
             self._count += 1
-            self.numbers[run.custodian, run.task, run.attempt] = self._count
+            self.numbers[run.leader, run.task, run.attempt] = self._count
             self.fleet.occupy(worker, (run.skill, run.version), self._count)
             worker.go_on(msgspec.structs.replace(run, input=worker.inputs[run.task]))
 
@@ -152,11 +152,11 @@ class _Host:
         self._count += 1
         key = (run.skill, run.version, group)
         if chosen := self.fleet.place(key, (self._count,), seller=run.seller, agents=run.agents):
-            self.numbers[run.custodian, run.task, run.attempt] = self._count
+            self.numbers[run.leader, run.task, run.attempt] = self._count
             chosen[0].execute(RunJobs((run,)))
         else:
             end = Outcome(run.task, run.attempt, RETURNED, NIL, 0)
-            self._world.after(0, partial(self._tell, JobsEnded(((run.custodian, end),))))
+            self._world.after(0, partial(self._tell, JobsEnded(((run.leader, end),))))
 
     def _tell(self, command: msgspec.Struct) -> None:
         if self.peer.workers is self:

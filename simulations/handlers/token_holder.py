@@ -55,7 +55,7 @@ class TokenHolder:
             self._world.at(self._world.now, self._answer, run)
 
     def _answer(self, run: RunJob) -> None:
-        key = (run.custodian, run.task, run.attempt)
+        key = (run.leader, run.task, run.attempt)
         self._world.observe(self._peer, JobHanded(*key, run.skill, run.fencing_token))
         group = (run.skill, run.version, run.group or ())
         end = Outcome(run.task, run.attempt, RETURNED, NIL, 0)
@@ -65,4 +65,4 @@ class TokenHolder:
             self._peer.submit(JobsGiven((key,), self._source))
             end = Outcome(run.task, run.attempt, "ok", self._lie, 1)
         self._world.observe(self._peer, JobFinished(*key, end.status))
-        self._peer.submit(JobsEnded(((run.custodian, end),)))
+        self._peer.submit(JobsEnded(((run.leader, end),)))

@@ -260,7 +260,7 @@ _LOSS = ("lossy", "partition-heal", "everything-at-once", "nested-crashes")
 
 MACHINE_MUTANTS = (
     Mutant("effects leave before their record is on disk", _gate_forgets, ("unwritten",)),
-    Mutant("a custodian acknowledges before its record", _ack_at_once, _CRASHES),
+    Mutant("a leader acknowledges before its record", _ack_at_once, _CRASHES),
     Mutant(
         "signatures are not checked",
         lambda: patch.object(SimulatedKeyring, "verify", lambda *_: True),

@@ -73,7 +73,7 @@ def _section(title: str, *parts: str) -> str:
 
 
 def _heading(facts: Facts, story: Story, axis: Axis) -> str:
-    tasks = [task for task in story.tasks.values() if task.custodian not in story.liars]
+    tasks = [task for task in story.tasks.values() if task.leader not in story.liars]
     states = Counter(task.state or "without an end" for task in tasks)
     told = ", ".join(f"{count} {state}" for state, count in states.most_common())
     sent = sum(sum(bins.values()) for bins in story.bytes.values())
@@ -220,7 +220,7 @@ def _tasks(story: Story) -> str:
         note += f" The first {ROWS_SHOWN_MOST} of them:"
     return (
         f'<p class="note">{note}</p><div class="wide"><table><thead><tr><th>task</th>'
-        "<th>custodian</th><th>skill</th><th>accepted</th><th>ended</th><th>state</th>"
+        "<th>leader</th><th>skill</th><th>accepted</th><th>ended</th><th>state</th>"
         f"<th>attempts</th></tr></thead><tbody>{lines}</tbody></table></div>"
     )
 
@@ -231,7 +231,7 @@ def _task_row(task: TaskStory) -> str:
         f'<span><i class="swatch s-{a.status}"></i>{escape(a.peer)} {a.status}</span>'
         for a in task.attempts
     )
-    cells = (task.custodian, task.skill, f"{task.accepted:.3f} s", ended, task.state or "none")
+    cells = (task.leader, task.skill, f"{task.accepted:.3f} s", ended, task.state or "none")
     columns = "".join(f"<td>{escape(cell)}</td>" for cell in cells)
     return f"<tr><td><code>{escape(task.task)}</code></td>{columns}<td>{chain or 'none'}</td></tr>"
 

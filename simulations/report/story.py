@@ -52,7 +52,7 @@ class Attempt(msgspec.Struct):
     """One attempt at one peer. `status` is the handler's, or ``lost`` with its process."""
 
     task: str
-    custodian: str
+    leader: str
     number: int
     skill: str
     peer: str
@@ -62,13 +62,13 @@ class Attempt(msgspec.Struct):
 
 
 class TaskStory(msgspec.Struct):
-    """One accepted task, as its custodian tells of it. `state` is empty where it has no end.
+    """One accepted task, as its leader tells of it. `state` is empty where it has no end.
 
-    It is ``forgotten`` where the custodian's disk lost it before its end.
+    It is ``forgotten`` where the leader's disk lost it before its end.
     """
 
     task: str
-    custodian: str
+    leader: str
     skill: str
     accepted: float
     ended: float | None = None
@@ -202,7 +202,7 @@ class Story:
                     self._failed(task, number, status)
 
     def _failed(self, task: str, number: int, status: str) -> None:
-        """What the custodian made of an attempt: of a lost one, nobody else can tell."""
+        """What the leader made of an attempt: of a lost one, nobody else can tell."""
         known = self.tasks.get(task)
         for attempt in known.attempts if known is not None else ():
             if attempt.number == number and attempt.status == "running":
@@ -244,15 +244,15 @@ class Story:
                     attempt = self._running.pop(key)
                     attempt.end, attempt.status = at, "lost"
             case JobHanded():
-                custodian = self._words.peer(event.custodian)
-                attempt = Attempt(event.task, custodian, event.attempt, event.skill, peer, at, -1)
+                leader = self._words.peer(event.leader)
+                attempt = Attempt(event.task, leader, event.attempt, event.skill, peer, at, -1)
                 self.attempts.append(attempt)
-                self._running[peer, event.custodian, event.task, event.attempt] = attempt
+                self._running[peer, event.leader, event.task, event.attempt] = attempt
                 known = self.tasks.get(event.task)
                 if known is not None:
                     known.attempts.append(attempt)
             case JobFinished():
-                key = (peer, event.custodian, event.task, event.attempt)
+                key = (peer, event.leader, event.task, event.attempt)
                 ended = self._running.pop(key, None)
                 if ended is not None:
                     ended.end, ended.status = at, event.status

@@ -184,6 +184,6 @@ def attempts(axis: Axis, story: Story) -> str:
 
 def _attempt_words(attempt: Attempt) -> str:
     return (
-        f"{attempt.task} of {attempt.custodian}, attempt {attempt.number}, {attempt.skill}: "
+        f"{attempt.task} of {attempt.leader}, attempt {attempt.number}, {attempt.skill}: "
         f"{attempt.status}, {attempt.begin:.3f} s to {attempt.end:.3f} s"
     )

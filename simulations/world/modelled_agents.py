@@ -120,8 +120,8 @@ class Handling:
 
     @property
     def key(self) -> Key:
-        """Its name: custodian, task and attempt."""
-        return self.job.custodian, self.job.task, self.job.attempt
+        """Its name: leader, task and attempt."""
+        return self.job.leader, self.job.task, self.job.attempt
 
 
 class Workers:
@@ -272,7 +272,7 @@ class Workers:
             self._world.observe(self._peer, JobFinished(*handling.key, status))
             text = "the worker process ended"
             end = Outcome(job.task, job.attempt, status, NOTHING, 0, "WorkerCrashed", text)
-            ends.append((job.custodian, end))
+            ends.append((job.leader, end))
         self._say(JobsEnded(tuple(ends)))
 
     def _tell(
@@ -288,7 +288,7 @@ class Workers:
         self._world.observe(self._peer, JobFinished(*handling.key, status))
         elapsed_us = (self._world.now - handling.begun) // 1000 if handling.begun else 0
         end = Outcome(job.task, job.attempt, status, value, elapsed_us, kind, message, confidence)
-        self._say(JobsEnded(((job.custodian, end),)))
+        self._say(JobsEnded(((job.leader, end),)))
 
     def _say(self, command: msgspec.Struct) -> None:
         """Tells the core, unless its process has just died."""
@@ -296,7 +296,7 @@ class Workers:
             self._peer.submit(command)
 
     def _give_back(self, key: Key) -> None:
-        """What has not begun is its custodian's again."""
+        """What has not begun is its leader's again."""
         handling = self.handlings.get(key)
         waiting = self._waiting.get(handling.job.skill) if handling is not None else None
         if handling is not None and waiting and handling in waiting:

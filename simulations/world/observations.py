@@ -83,7 +83,7 @@ class TasksLost(msgspec.Struct, frozen=True):
 class JobHanded(msgspec.Struct, frozen=True):
     """A core handed an attempt to its agents."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     skill: str
@@ -99,7 +99,7 @@ class JobHanded(msgspec.Struct, frozen=True):
 class JobFinished(msgspec.Struct, frozen=True, omit_defaults=True):
     """A handler ended; its core is about to hear of it."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     status: str
@@ -108,9 +108,9 @@ class JobFinished(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class WrongAnswer(msgspec.Struct, frozen=True):
-    """A handler is about to end well, with a wrong answer that its custodian has to believe."""
+    """A handler is about to end well, with a wrong answer that its leader has to believe."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
 
@@ -118,7 +118,7 @@ class WrongAnswer(msgspec.Struct, frozen=True):
 class AttemptBegan(msgspec.Struct, frozen=True):
     """A workflow's handler begins at the top; `state` is what it went on with."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     generation: int
@@ -129,7 +129,7 @@ class AttemptBegan(msgspec.Struct, frozen=True):
 class StepRan(msgspec.Struct, frozen=True):
     """The function at a path of a workflow's program starts; without a `value` it will raise."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     path: str
@@ -140,7 +140,7 @@ class StepRan(msgspec.Struct, frozen=True):
 class StepSeen(msgspec.Struct, frozen=True):
     """A workflow's handler is told how the step at a path of its program ended."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     path: str
@@ -157,7 +157,7 @@ class StepSeen(msgspec.Struct, frozen=True):
 class UndoRegistered(msgspec.Struct, frozen=True):
     """A workflow's handler registers the undo step for a path."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     path: str
@@ -166,7 +166,7 @@ class UndoRegistered(msgspec.Struct, frozen=True):
 class UndoRan(msgspec.Struct, frozen=True):
     """The undo step for a path starts."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     path: str
@@ -191,7 +191,7 @@ class MailboxClosed(msgspec.Struct, frozen=True):
 class HandlerRaised(msgspec.Struct, frozen=True):
     """A real handler ended with an error; `kind` is the name of its class."""
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     kind: str
@@ -204,7 +204,7 @@ class ChildTold(msgspec.Struct, frozen=True):
     `call` stands for skill and input: equal calls have the same.
     """
 
-    custodian: bytes
+    leader: bytes
     task: str
     attempt: int
     generation: int

@@ -1,8 +1,8 @@
-"""The tasks machine alone: microseconds of CPU for each task, at custodian and workers.
+"""The tasks machine alone: microseconds of CPU for each task, at leader and workers.
 
     python -m tests.benchmarks.machine_tasks [--profile]
 
-One custodian and two workers in memory, no-op calls on the fast path in batches, every message
+One leader and two workers in memory, no-op calls on the fast path in batches, every message
 and record encoded and decoded as in production; what encoding and decoding cost
 is counted apart. Slots are held from the start, as in steady state.
 """
@@ -39,7 +39,7 @@ TASKS = 20_000
 BATCH = 200
 PENDING = 1_000
 SLOTS = 4
-CUSTODIAN, WORKERS = b"c" * 32, (b"v" * 32, b"w" * 32)
+LEADER, WORKERS = b"c" * 32, (b"v" * 32, b"w" * 32)
 SPEC = SkillSpec("noop", "1", b"{}", b"{}")
 KINDS = Codec(features.KINDS)
 
@@ -59,7 +59,7 @@ class Bench:
                 leads_nothing,
                 attach_features,
             )
-            for peer in (CUSTODIAN, *WORKERS)
+            for peer in (LEADER, *WORKERS)
         }
         self.spent = {"custodian": 0, "workers": 0, "codec": 0}
         self.queue: deque[tuple[bytes, bytes, bytes]] = deque()
@@ -72,9 +72,7 @@ class Bench:
         """One step of a machine, timed, and its effects carried out."""
         begin = time.perf_counter_ns()
         effects = call(self.machines[peer], Now(begin, begin))
-        self.spent["custodian" if peer == CUSTODIAN else "workers"] += (
-            time.perf_counter_ns() - begin
-        )
+        self.spent["custodian" if peer == LEADER else "workers"] += time.perf_counter_ns() - begin
         for effect in effects:
             match effect:
                 case Send(to, message):
@@ -108,7 +106,7 @@ class Bench:
             if self.jobs:
                 peer, jobs = self.jobs.popleft()
                 ends = tuple(
-                    (job.custodian, Outcome(job.task, job.attempt, "ok", job.input, 5))
+                    (job.leader, Outcome(job.task, job.attempt, "ok", job.input, 5))
                     for job in jobs.jobs
                 )
                 ended = commands.JobsEnded(ends)
@@ -120,21 +118,21 @@ class Bench:
         for peer in WORKERS:
             self.step(peer, lambda m, now: m.submit(commands.HostSkills(((SPEC, SLOTS),)), now))
             member = up(peer, 1, advert, name="w")
-            self.step(CUSTODIAN, lambda m, now, x=member: m.submit(x, now))  # type: ignore[misc]
+            self.step(LEADER, lambda m, now, x=member: m.submit(x, now))  # type: ignore[misc]
         self.drain()
         for index, peer in enumerate(WORKERS):
             lot = f"lot-{index}"
-            lent = SlotsGranted(lot, CUSTODIAN, SPEC.name, "1", SLOTS)
+            lent = SlotsGranted(lot, LEADER, SPEC.name, "1", SLOTS)
             held = SlotsWon(lot, SPEC.name, "1", peer, SLOTS, 0)
             self.step(peer, lambda m, now, x=lent: m.submit(x, now))  # type: ignore[misc]
-            self.step(CUSTODIAN, lambda m, now, x=held: m.submit(x, now))  # type: ignore[misc]
+            self.step(LEADER, lambda m, now, x=held: m.submit(x, now))  # type: ignore[misc]
 
     def run(self, tasks: int, keyed: bool) -> None:
         """Submits in batches, with a bounded number pending, as a client's map does."""
         raw = msgspec.Raw(msgspec.msgpack.encode({"x": 1}))
         target = self.settled + tasks
         submitted = 0
-        ending = DRAWN_MARK + self.machines[CUSTODIAN].hint(0)
+        ending = DRAWN_MARK + self.machines[LEADER].hint(0)
         while self.settled < target:
             while submitted < tasks and submitted - (self.settled - target + tasks) < PENDING:
                 specs = tuple(
@@ -144,7 +142,7 @@ class Bench:
                     for i in range(BATCH)
                 )
                 submit = commands.SubmitTasks(1, specs, is_awaited=True)
-                self.step(CUSTODIAN, lambda m, now, x=submit: m.submit(x, now))  # type: ignore[misc]
+                self.step(LEADER, lambda m, now, x=submit: m.submit(x, now))  # type: ignore[misc]
                 submitted += BATCH
             self.drain()
 

@@ -1,4 +1,4 @@
-"""Ten thousand open questions at one custodian: processor time to ask, list, answer, and restart.
+"""Ten thousand open questions at one leader: processor time to ask, list, answer, and restart.
 
     python -m tests.benchmarks.questions
 

@@ -1,4 +1,4 @@
-"""What ten thousand workflows that wait for a person cost their custodian: memory, and a restart.
+"""What ten thousand workflows that wait for a person cost their leader: memory, and a restart.
 
     python -m tests.benchmarks.waiting_workflows
 
@@ -37,14 +37,14 @@ from tests.support.tasks.keys import MESH, KeyOf
 WORKFLOWS = 10_000
 NOTES = 10_000
 SLOTS = 100
-CUSTODIAN, WORKER = b"c" * 32, b"w" * 32
+LEADER, WORKER = b"c" * 32, b"w" * 32
 SPEC = SkillSpec("research", "1", b'{"x-mesh":{"workflow":true}}', b"{}")
 DECODER: Any = msgspec.msgpack.Decoder(functools.reduce(operator.or_, RECORDS))
 QUESTION = Question("Publish this report?", ("yes", "no"))
 
 
 class Bench:
-    """A custodian, whose worker is played here."""
+    """A leader, whose worker is played here."""
 
     def __init__(self) -> None:
         self.machine = machine(1)
@@ -115,9 +115,9 @@ class Bench:
 
 
 def machine(boot: int) -> Tasks:
-    """The custodian, as it starts."""
+    """The leader, as it starts."""
     return Tasks(
-        KeyOf(CUSTODIAN),
+        KeyOf(LEADER),
         boot,
         TaskParameters(),
         random.Random(1),

@@ -51,7 +51,7 @@ FRESH_S = 0.25
 SILENCE_S = 1.0
 """How long an attempt that has overspent leaves it to its leader to stop it."""
 OPEN_LIMIT = 1024
-"""Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
+"""Reservations that an attempt has or asks for: the leader's `HOLDS_LIMIT`."""
 NOTHING = (0,) * len(UNITS)
 INCLUDED = (
     "the dollars that this attempt reports with `ctx.spend` can replace the list prices of its "

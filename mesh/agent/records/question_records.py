@@ -1,4 +1,4 @@
-"""What a handler asks of somebody outside, as its custodian keeps it."""
+"""What a handler asks of somebody outside, as its leader keeps it."""
 
 import json
 from collections.abc import Iterable, Mapping

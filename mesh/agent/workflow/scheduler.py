@@ -2,7 +2,7 @@
 
 Whatever waits for a step is a `Wait`. When no part of the handler runs, the wait whose step ended
 first in the history is released, and runs until it waits again. The first run and every replay
-follow this one rule, so they see the same order. The order is the custodian's: where several waits
+follow this one rule, so they see the same order. The order is the leader's: where several waits
 compete, the ends that were heard are first looked up in the history. New work starts only when no
 recorded end is left to release, so a replay never starts the loser of a race again.
 

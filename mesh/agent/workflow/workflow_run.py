@@ -1,7 +1,7 @@
 """One attempt at a workflow, from its history to its report, with its undo steps.
 
 A workflow that may have undo steps says so by a step at the place `UNDO` that stays open. When the
-run is cancelled or has failed for good, the custodian ends that step instead of the task. An
+run is cancelled or has failed for good, the leader ends that step instead of the task. An
 attempt that is under way then starts nothing new, lets its running functions finish, and suspends.
 The next attempt replays the history, which registers the undo steps again, and runs them in reverse
 order, each as a step below `UNDO`.

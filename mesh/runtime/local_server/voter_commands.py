@@ -35,7 +35,7 @@ def rely_on(held: HeldJob, sources: Sources, driver: CommandSink) -> None:
     """
     for source in sources if held.sources else ():
         if source not in held.sources:
-            driver.submit(JobsGiven(((held.custodian, *held.key),), source))
+            driver.submit(JobsGiven(((held.leader, *held.key),), source))
 
 
 class VoterCommands:

@@ -112,7 +112,7 @@ class Arrivals:
             worker.connection.send(Brought(job=number, jobs=jobs))
         if run is not None and not jobs:
             lost = Outcome(run.task, run.attempt, LOST, NIL, 0, MOVING, "its worker has gone")
-            self._driver.submit(JobsEnded(((run.custodian, lost),)))
+            self._driver.submit(JobsEnded(((run.leader, lost),)))
 
     async def run(self) -> None:
         """Keep asking the leaders about the undecided attempts, until cancelled."""

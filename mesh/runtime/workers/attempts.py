@@ -1,6 +1,6 @@
 """Keeps the table of the attempts that this peer runs, and passes their reports to the core.
 
-The core names a job by (custodian, task, attempt), and workers know it by a number.
+The core names a job by (leader, task, attempt), and workers know it by a number.
 
 Invariant: every job that was taken ends exactly once, as its worker says, as
 ``crashed`` when its process dies, as its stop's reason when it was killed or abandoned for not
@@ -100,7 +100,7 @@ STATUSES = frozenset(
 )
 
 JobId = tuple[bytes, str, int]
-"""(custodian, task, attempt)."""
+"""(leader, task, attempt)."""
 PROGRESS_INTERVAL_S = 0.05
 
 
@@ -184,7 +184,7 @@ class RunningJob:
 
     def __init__(self, number: int, job: RunJob) -> None:
         self.number = number
-        self.id: JobId = (job.custodian, job.task, job.attempt)
+        self.id: JobId = (job.leader, job.task, job.attempt)
         self.skill = job.skill, job.version
         self.is_exclusive = job.fencing_token > 0
         self.is_workflow = job.workflow is not None
@@ -432,18 +432,18 @@ class Attempts:
     def said(self, message: Park | Progress | Log) -> None:
         """Pass a handler's parking or progress to the core, or its log line to the event log."""
         job = self.running[message.job]
-        custodian, task, attempt = job.id
+        leader, task, attempt = job.id
         match message:
             case Park():
                 job.is_parked = message.waiting
-                self._driver.submit(JobParked(custodian, task, attempt, message.waiting))
+                self._driver.submit(JobParked(leader, task, attempt, message.waiting))
             case Progress():
                 now = trio.current_time()
                 fraction = round(min(1.0, max(0.0, message.fraction)) * 1_000_000)
                 if now - job.shown_at >= PROGRESS_INTERVAL_S or message.fraction >= 1:
                     job.shown_at = now
                     text = message.text[:TEXT_LIMIT]
-                    self._driver.submit(JobProgress(custodian, task, attempt, fraction, text))
+                    self._driver.submit(JobProgress(leader, task, attempt, fraction, text))
             case Log():
                 self._show(log_event(message, task, attempt))
 

@@ -320,7 +320,7 @@ def decoded_view(
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
         outbox.blame(link, "a view of a task that does not decode")
         return None
-    if view.custodian != link:
+    if view.leader != link:
         outbox.blame(link, "a view of a task that another peer keeps")
         return None
     return view

@@ -85,7 +85,7 @@ class BoardClaims(Part):
 
     def offered(self, command: OfferSeen, now: Now) -> None:
         """Record a new or changed offer. An offer for a skill that is not hosted is ignored."""
-        key = (command.custodian, command.tag)
+        key = (command.leader, command.tag)
         if not any((one.skill, one.version) == key_of(command) for one in self._worker.occupancy):
             self._offers.pop(key, None)
             return
@@ -104,14 +104,14 @@ class BoardClaims(Part):
 
     def gone(self, command: OfferGone) -> None:
         """Forget an offer that has been withdrawn."""
-        self._offers.pop((command.custodian, command.tag), None)
+        self._offers.pop((command.leader, command.tag), None)
 
     def claimed(self, command: ClaimSeen) -> None:
         """Record that a peer has claimed tasks of an offer on the blackboard, so fewer are left.
 
         After a restart, the claim may be one of this peer's own.
         """
-        offer = self._offers.get((command.custodian, command.tag))
+        offer = self._offers.get((command.leader, command.tag))
         if offer is None or offer.seen.number != command.number:
             return
         if not 0 < command.places <= PLACES_LIMIT:
@@ -128,9 +128,9 @@ class BoardClaims(Part):
 
     def assigned(self, link: bytes, message: Assign) -> None:
         """Count the jobs that a leader has sent against the room reserved for this peer's claim."""
-        for (custodian, _), offer in self._offers.items():
+        for (leader, _), offer in self._offers.items():
             seen = offer.seen
-            if custodian == link and key_of(seen) == (message.skill, message.version):
+            if leader == link and key_of(seen) == (message.skill, message.version):
                 self._is_changed = True
                 offer.reserved = max(0, offer.reserved - len(message.jobs))
 
@@ -161,7 +161,7 @@ class BoardClaims(Part):
         This peer claims no more than it has room for, and than the offer has left.
         """
         mono = now.monotonic_ns
-        for (custodian, tag), offer in self._offers.items():
+        for (leader, tag), offer in self._offers.items():
             if offer.due > mono:
                 continue
             offer.due = NEVER
@@ -174,7 +174,7 @@ class BoardClaims(Part):
                 offer.reserved_until = mono + self._parameters.claim_patience_ns
                 load_ms = self._catalogue.load_of(self._me)
                 number = offer.seen.number
-                claim = PlacesClaimed(custodian, tag, self._me, number, places, load_ms)
+                claim = PlacesClaimed(leader, tag, self._me, number, places, load_ms)
                 self._outbox.emit(claim)
 
     def _free(self, offer: _Offer, now: int) -> int:

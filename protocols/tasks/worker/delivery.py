@@ -36,19 +36,19 @@ SLOW_LINE_BYTES_PER_S = 125_000
 class _Batch:
     """Results that were sent together and have not been acknowledged yet."""
 
-    __slots__ = ("born", "custodian", "next_at", "number", "outcomes", "pause", "size", "waited")
+    __slots__ = ("born", "leader", "next_at", "number", "outcomes", "pause", "size", "waited")
 
     def __init__(
         self,
         number: int,
-        custodian: bytes,
+        leader: bytes,
         outcomes: tuple[Outcome, ...],
         size: int,
         now: int,
         pause: int,
     ) -> None:
         self.number = number
-        self.custodian = custodian
+        self.leader = leader
         self.outcomes = outcomes
         self.size = size
         self.born = now
@@ -74,10 +74,10 @@ class Delivery:
         self._recent: OrderedDict[tuple[bytes, str, int], tuple[Outcome, int]] = OrderedDict()
         """The acknowledged outcomes, with the time at which each was first sent."""
 
-    def send(self, custodian: bytes, outcomes: list[Outcome], now: Now) -> None:
+    def send(self, leader: bytes, outcomes: list[Outcome], now: Now) -> None:
         """Send outcomes, in batches that are small enough not to be fragmented."""
-        if custodian in self._outbox.forsaken:
-            self._undeliverable += [(custodian, outcome) for outcome in outcomes]
+        if leader in self._outbox.forsaken:
+            self._undeliverable += [(leader, outcome) for outcome in outcomes]
             return
         recent, oldest = self._recent, now.monotonic_ns - RECENT_NS
         while recent and next(iter(recent.values()))[1] <= oldest:
@@ -87,18 +87,18 @@ class Delivery:
         for outcome in outcomes:
             outcome_size = outcome.size + OUTCOME_BYTES
             if batch and (size + outcome_size > MESSAGE_BYTES or len(batch) >= BATCH_LIMIT):
-                self._send_batch(custodian, tuple(batch), size, now.monotonic_ns)
+                self._send_batch(leader, tuple(batch), size, now.monotonic_ns)
                 batch, size = [], 0
             batch.append(outcome)
             size += outcome_size
         if batch:
-            self._send_batch(custodian, tuple(batch), size, now.monotonic_ns)
+            self._send_batch(leader, tuple(batch), size, now.monotonic_ns)
 
     def _send_batch(
-        self, custodian: bytes, outcomes: tuple[Outcome, ...], size: int, now: int
+        self, leader: bytes, outcomes: tuple[Outcome, ...], size: int, now: int
     ) -> None:
         self._counter += 1
-        batch = _Batch(self._counter, custodian, outcomes, size, now, self._first_pause(size))
+        batch = _Batch(self._counter, leader, outcomes, size, now, self._first_pause(size))
         self._batches[batch.number] = batch
         self._count += len(outcomes)
         self._bytes += size
@@ -127,7 +127,7 @@ class Delivery:
         return min(batch.pause * 2 or first, most)
 
     def _transmit(self, batch: _Batch) -> None:
-        self._outbox.send(batch.custodian, Results(batch.number, batch.outcomes))
+        self._outbox.send(batch.leader, Results(batch.number, batch.outcomes))
 
     def drop_beyond_limits(self, now: int) -> list[tuple[bytes, Outcome]]:
         """Drop and return the oldest results that exceed the limits on count, size and age.
@@ -144,7 +144,7 @@ class Delivery:
                 and batch.born > oldest
             ) or len(self._batches) == 1:
                 break
-            dropped.extend((batch.custodian, outcome) for outcome in batch.outcomes)
+            dropped.extend((batch.leader, outcome) for outcome in batch.outcomes)
             self._remove(batch)
         return dropped
 
@@ -153,47 +153,47 @@ class Delivery:
         self._count -= len(batch.outcomes)
         self._bytes -= batch.size
 
-    def forsake(self, custodian: bytes) -> list[Outcome]:
+    def forsake(self, leader: bytes) -> list[Outcome]:
         """Drop and return the outcomes for a leader that has been revoked."""
-        batches = [batch for batch in self._batches.values() if batch.custodian == custodian]
+        batches = [batch for batch in self._batches.values() if batch.leader == leader]
         for batch in batches:
             self._remove(batch)
         return [outcome for batch in batches for outcome in batch.outcomes]
 
-    def acknowledged(self, custodian: bytes, numbers: tuple[int, ...]) -> list[Outcome]:
+    def acknowledged(self, leader: bytes, numbers: tuple[int, ...]) -> list[Outcome]:
         """Remove the batches that a leader has acknowledged, and return their outcomes."""
         done: list[Outcome] = []
         recent = self._recent
         for number in numbers:
             batch = self._batches.get(number)
-            if batch is None or batch.custodian != custodian:
+            if batch is None or batch.leader != leader:
                 continue
             self._remove(batch)
             done.extend(batch.outcomes)
             for outcome in batch.outcomes:
                 if outcome.size <= RECENT_VALUE_LIMIT:
-                    recent[(custodian, outcome.task, outcome.attempt)] = (outcome, batch.born)
+                    recent[(leader, outcome.task, outcome.attempt)] = (outcome, batch.born)
         while len(self._recent) > RECENT_LIMIT:
             self._recent.popitem(last=False)
         return done
 
-    def forget_acknowledged(self, custodian: bytes) -> None:
+    def forget_acknowledged(self, leader: bytes) -> None:
         """Drop the remembered copies of all results that this leader has already acknowledged.
 
         They were kept to answer repeated assignments.
         """
-        for key in [key for key in self._recent if key[0] == custodian]:
+        for key in [key for key in self._recent if key[0] == leader]:
             del self._recent[key]
 
-    def forget_tasks(self, custodian: bytes, tasks: Container[str]) -> None:
+    def forget_tasks(self, leader: bytes, tasks: Container[str]) -> None:
         """Drop the remembered copies of these tasks' results that the leader has acknowledged."""
-        for key in [key for key in self._recent if key[0] == custodian and key[1] in tasks]:
+        for key in [key for key in self._recent if key[0] == leader and key[1] in tasks]:
             del self._recent[key]
 
-    def take_back(self, custodian: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
+    def take_back(self, leader: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
         """Remove and return the unacknowledged results of attempts that a new leader adopts."""
         taken: list[Outcome] = []
-        for batch in [each for each in self._batches.values() if each.custodian == custodian]:
+        for batch in [each for each in self._batches.values() if each.leader == leader]:
             mine = [each for each in batch.outcomes if (each.task, each.attempt) in attempts]
             taken += mine
             if len(mine) == len(batch.outcomes):
@@ -208,26 +208,26 @@ class Delivery:
                 self._bytes -= size
         return taken
 
-    def is_unheeded(self, custodian: bytes, for_ns: int) -> bool:
+    def is_unheeded(self, leader: bytes, for_ns: int) -> bool:
         """Return whether all of a leader's unacknowledged results have been retried this long."""
         batches = self._batches.values()
-        return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
+        return all(batch.waited > for_ns for batch in batches if batch.leader == leader)
 
-    def recent(self, custodian: bytes, task: str, attempt: int, now: int) -> Outcome | None:
+    def recent(self, leader: bytes, task: str, attempt: int, now: int) -> Outcome | None:
         """Return the outcome of an attempt whose result was small, and was acknowledged recently.
 
         An older result is not returned, because its task may have been forgotten, and its key may
         name another task by now.
         """
-        found = self._recent.get((custodian, task, attempt))
+        found = self._recent.get((leader, task, attempt))
         if found is None or now - found[1] >= min(RECENT_NS, self._parameters.settled_age_ns):
             return None
         return found[0]
 
-    def hurry(self, custodian: bytes, now: int) -> None:
+    def hurry(self, leader: bytes, now: int) -> None:
         """Retransmit a leader's unacknowledged results now, because it is back or has asked."""
         for batch in self._batches.values():
-            if batch.custodian == custodian:
+            if batch.leader == leader:
                 batch.pause = batch.waited = 0
                 batch.next_at = now
                 self._again_at = min(self._again_at, now)

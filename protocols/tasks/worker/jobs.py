@@ -59,7 +59,6 @@ class HeldJob:
     __slots__ = (
         "agent",
         "agents",
-        "custodian",
         "deadline",
         "due",
         "handed_at",
@@ -77,6 +76,7 @@ class HeldJob:
         "job",
         "key",
         "lapse",
+        "leader",
         "lease_until",
         "lot",
         "may_move",
@@ -102,7 +102,7 @@ class HeldJob:
 
     def __init__(
         self,
-        custodian: bytes,
+        leader: bytes,
         key: tuple[str, int],
         job: Job,
         hosted: "Hosted",
@@ -110,9 +110,9 @@ class HeldJob:
         at: Now,
     ) -> None:
         now = at.monotonic_ns
-        self.custodian = custodian
+        self.leader = leader
         """The leader that the job reports to. It changes when a new leader adopts the job."""
-        self.origin = custodian
+        self.origin = leader
         """The leader that sent the job. The agents know the job under this peer's id."""
         self.term = job.term
         self.key = key

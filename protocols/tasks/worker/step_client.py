@@ -147,12 +147,25 @@ class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "held", "is_disowned", "key", "look_at",
-        "origin", "pause", "reports_writes", "spare", "traced", "waiting", "worker_version",
+        "asked",
+        "children",
+        "counts",
+        "held",
+        "is_disowned",
+        "key",
+        "leader",
+        "look_at",
+        "origin",
+        "pause",
+        "reports_writes",
+        "spare",
+        "traced",
+        "waiting",
+        "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
-        self.custodian, self.origin = job.custodian, job.origin
+        self.leader, self.origin = job.leader, job.origin
         self.held, self.key = job, job.key
         self.reports_writes = job.job is not None and (
             bool(chains_in(job.job.cause)) or is_read_late(job.job)
@@ -294,7 +307,7 @@ class StepClient(Part):
             raise Refused("Busy", text, BUSY_RETRY_NS)
 
     def _attempt_of(self, job: HeldJob) -> _Attempt:
-        key = (job.custodian, *job.key)
+        key = (job.leader, *job.key)
         attempt = self._attempts.get(key)
         if attempt is None:
             attempt = self._attempts[key] = _Attempt(job)
@@ -334,7 +347,7 @@ class StepClient(Part):
         request.next_at = now + request.pause
         self._due = min(self._due, request.next_at)
         # The request depends on no record of this peer, so it need not wait for the disk.
-        self._outbox.send(attempt.custodian, request.message, prompt=True)
+        self._outbox.send(attempt.leader, request.message, prompt=True)
 
     # Answers from leaders.
 
@@ -379,7 +392,7 @@ class StepClient(Part):
         if request.command is SubmitTasks:
             is_whole = is_whole and all(step.task for step in answered)
         if not is_whole:
-            self._outbox.blame(attempt.custodian, "an answer without the steps that were asked for")
+            self._outbox.blame(attempt.leader, "an answer without the steps that were asked for")
             missing = msgspec.structs.replace(
                 told,
                 refusal="BadAnswer",
@@ -404,7 +417,7 @@ class StepClient(Part):
         self._outbox.emit(ChildrenAccepted(request.command_number, tasks, attempt.origin))
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
-            self._watches.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
+            self._watches.add(attempt.origin, is_open, attempt.leader, now, is_known=True)
             attempt.children += self._watches.for_attempt(is_open, attempt.held.depend)
             if attempt.held.sources:
                 attempt.traced += is_open
@@ -454,7 +467,7 @@ class StepClient(Part):
             self._over[job.key] = 0 if job.job is None else job.job.began_ms
             if len(self._over) > OVER_LIMIT:
                 self._over.popitem(last=False)
-        attempt = self._attempts.pop((job.custodian, *job.key), None) if self._attempts else None
+        attempt = self._attempts.pop((job.leader, *job.key), None) if self._attempts else None
         if attempt is None:
             return
         if attempt.traced:
@@ -473,7 +486,7 @@ class StepClient(Part):
 
     def is_disowned(self, job: HeldJob) -> bool:
         """Return whether a leader has told a running attempt that it is not the current one."""
-        attempt = self._attempts.get((job.custodian, *job.key))
+        attempt = self._attempts.get((job.leader, *job.key))
         return attempt is not None and attempt.is_disowned
 
     def is_over(self, task: str, attempt: int) -> bool:
@@ -494,17 +507,17 @@ class StepClient(Part):
     def member_up(self, member: MemberUp, now: Now) -> None:
         """Repeat at once the pending requests to a leader that is back, and poll its open steps."""
         for attempt in self._attempts.values():
-            if attempt.custodian == member.peer:
+            if attempt.leader == member.peer:
                 self._hurry(attempt, now.monotonic_ns)
 
     def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
         """Move an adopted job's pending requests to its new leader, and repeat them at once."""
         attempt = self._attempts.pop((before, *job.key), None)
         if attempt is not None:
-            self._attempts[job.custodian, *job.key] = attempt
-            attempt.custodian = job.custodian
+            self._attempts[job.leader, *job.key] = attempt
+            attempt.leader = job.leader
             job.told_vector = b""
-            self._watches.moved([task for task, _ in attempt.children], job.custodian)
+            self._watches.moved([task for task, _ in attempt.children], job.leader)
             self._hurry(attempt, now)
 
     def _hurry(self, attempt: _Attempt, now: int) -> None:
@@ -530,7 +543,7 @@ class StepClient(Part):
                 if request.next_at <= mono:
                     request.pause = min(request.pause * 2, self._parameters.resend_most_ns)
                     request.next_at = mono + request.pause
-                    self._outbox.send(attempt.custodian, request.message)
+                    self._outbox.send(attempt.leader, request.message)
                 self._due = min(self._due, request.next_at)
             if attempt.look_at <= mono:
                 self._look(attempt, mono)
@@ -545,7 +558,7 @@ class StepClient(Part):
         for at in range(0, len(places), BATCH_LIMIT):
             steps = tuple([Step(place, "", "") for place in places[at : at + BATCH_LIMIT]])
             poll = StepsWanted(*attempt.key, 0, steps, sources=attempt.held.sources)
-            self._outbox.send(attempt.custodian, poll)
+            self._outbox.send(attempt.leader, poll)
 
     def work_lists(self) -> WorkLists:
         """Return the attempts that have made steps."""

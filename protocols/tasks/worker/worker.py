@@ -1,7 +1,7 @@
 """The worker: it accepts attempts from leaders and has this peer's agents run them.
 
-In this package, `custodian` names the peer that a job reports to. That is the leader of the task's
-partition, or the peer whose local store holds the task. Both are called the leader here.
+A job's leader is the peer that it reports to. That is the leader of the task's partition, or the
+peer whose local store holds the task.
 
 The worker stores nothing, so it never waits for a disk. If an attempt is lost with this process,
 its leader still has the task and runs it again.
@@ -199,13 +199,13 @@ class Worker(Part):
         Leaders that are gone are not waited for. If they come back, they run the task again. The
         result of a replicated task is always kept for a while, because a new leader may adopt it.
         """
-        for custodian, jobs in self._jobs.items():
+        for leader, jobs in self._jobs.items():
             if any(job.state != ENDED for job in jobs.values()):
                 return False
             if any(job.term > TERM for job in jobs.values()):
-                if not self._delivery.is_unheeded(custodian, UNHEEDED_NS):
+                if not self._delivery.is_unheeded(leader, UNHEEDED_NS):
                     return False
-            elif custodian in members:
+            elif leader in members:
                 return False
         return True
 
@@ -336,19 +336,19 @@ class Worker(Part):
         for job in given:
             job.hosted.leave(job)
             self._bytes -= job.size
-            jobs = self._jobs[job.custodian]
+            jobs = self._jobs[job.leader]
             del jobs[job.key]
             self._adopted.pop((job.origin, *job.key), None)
             if not jobs:
-                del self._jobs[job.custodian]
-            keys.setdefault(job.custodian, []).append(key_of(job))
-            self._given_back[job.custodian, *job.key] = None
+                del self._jobs[job.leader]
+            keys.setdefault(job.leader, []).append(key_of(job))
+            self._given_back[job.leader, *job.key] = None
         while len(self._given_back) > RECENT_LIMIT:
             self._given_back.popitem(last=False)
-        for custodian, mine in keys.items():
+        for leader, mine in keys.items():
             for at in range(0, len(mine), BATCH_LIMIT):
                 part = tuple(mine[at : at + BATCH_LIMIT])
-                self._outbox.send(custodian, Rejected("", part, reason))
+                self._outbox.send(leader, Rejected("", part, reason))
 
     def lent(self, command: SlotsGranted) -> None:
         """Record how many of this peer's slots the auction has leased to a leader.
@@ -566,10 +566,10 @@ class Worker(Part):
                     missing.append(one)
                 else:
                     self._answers.setdefault(link, []).append(recent)
-            elif job.term <= message.term and (job.custodian == link or (is_leader and room > 0)):
-                room -= job.custodian != link
+            elif job.term <= message.term and (job.leader == link or (is_leader and room > 0)):
+                room -= job.leader != link
                 job.term, job.is_replaced = message.term, False
-                moved.setdefault(job.custodian, {})[key] = job
+                moved.setdefault(job.leader, {})[key] = job
         while len(self._fences) > JOBS_PER_LEADER_LIMIT:
             self._fences.popitem(last=False)
         for before, jobs in moved.items():
@@ -582,13 +582,13 @@ class Worker(Part):
         if moved:
             self._beat_at = now.monotonic_ns
 
-    def _move(self, job: HeldJob, custodian: bytes, now: int) -> None:
-        before, job.custodian = job.custodian, custodian
-        job.rely(of_peers(before, custodian))  # Either may have told it the ends of its steps.
+    def _move(self, job: HeldJob, leader: bytes, now: int) -> None:
+        before, job.leader = job.leader, leader
+        job.rely(of_peers(before, leader))  # Either may have told it the ends of its steps.
         del self._jobs[before][job.key]
         if not self._jobs[before]:
             del self._jobs[before]
-        self._jobs.setdefault(custodian, {})[job.key] = job
+        self._jobs.setdefault(leader, {})[job.key] = job
         if job.state == ENDED:
             return
         self._adopted[job.origin, *job.key] = job
@@ -596,9 +596,9 @@ class Worker(Part):
             job.hosted.orphan(job)
             self._touched[job.hosted] = None
         if job.state in (PARKED, RETURNING):
-            self._parkings.setdefault((custodian, True), []).append(key_of(job))
+            self._parkings.setdefault((leader, True), []).append(key_of(job))
         if job.progress is not None:
-            self._outbox.send(custodian, job.progress, prompt=True)
+            self._outbox.send(leader, job.progress, prompt=True)
         self._step_client.adopted(job, before, now)
 
     def bring(self, command: commands.BringJobs, members: Iterable[bytes]) -> None:
@@ -718,11 +718,11 @@ class Worker(Part):
         """Forget the jobs whose results a leader has acknowledged."""
         self._let_go(link, self._delivery.acknowledged(link, message.batches))
 
-    def forsake(self, custodian: bytes) -> None:
+    def forsake(self, leader: bytes) -> None:
         """Stop the jobs of a leader that has been revoked, and drop its results."""
-        self._let_go(custodian, self._delivery.forsake(custodian))
-        held = self._jobs.get(custodian, {}).values()
-        self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
+        self._let_go(leader, self._delivery.forsake(leader))
+        held = self._jobs.get(leader, {}).values()
+        self.cancel(leader, CancelJobs(tuple(map(key_of, held))))
 
     def forget_peer(self, peer: bytes) -> None:
         """Drop what only serves to recognise repeated messages from a forgotten leader."""
@@ -730,12 +730,12 @@ class Worker(Part):
         for key in [key for key in self._given_back if key[0] == peer]:
             del self._given_back[key]
 
-    def _let_go(self, custodian: bytes, outcomes: list[Outcome]) -> None:
-        jobs = self._jobs.get(custodian, {})
+    def _let_go(self, leader: bytes, outcomes: list[Outcome]) -> None:
+        jobs = self._jobs.get(leader, {})
         for outcome in outcomes:
             jobs.pop((outcome.task, outcome.attempt), None)
         if not jobs:
-            self._jobs.pop(custodian, None)
+            self._jobs.pop(leader, None)
             if not self._jobs:
                 self._beat_at = NEVER
 
@@ -750,8 +750,8 @@ class Worker(Part):
         sums: dict[Hosted, list[int]] = {}
         returned: dict[HeldJob, None] = {}
         is_crowd = len(command.ends) > CROWD and self._has_lost_crowd(command)
-        for custodian, outcome in command.ends:
-            job = self._named(custodian, outcome.task, outcome.attempt)
+        for leader, outcome in command.ends:
+            job = self._named(leader, outcome.task, outcome.attempt)
             if job is None or job.state == ENDED:
                 continue
             if outcome.status == RETURNED:
@@ -813,8 +813,8 @@ class Worker(Part):
     def _has_lost_crowd(self, command: commands.JobsEnded) -> bool:
         """Return whether a worker has died with more than `CROWD` runs of one workflow."""
         jobs = [
-            self._named(custodian, outcome.task, outcome.attempt)
-            for custodian, outcome in command.ends
+            self._named(leader, outcome.task, outcome.attempt)
+            for leader, outcome in command.ends
             if outcome.status in WORKER_DIED
         ]
         runs = [it.hosted for it in jobs if it and it.job and it.job.workflow is not None]
@@ -828,7 +828,7 @@ class Worker(Part):
         if self._adopted:
             self._adopted.pop((job.origin, *job.key), None)
         self._bytes -= job.size
-        self._answers.setdefault(job.custodian, []).append(outcome)
+        self._answers.setdefault(job.leader, []).append(outcome)
         self._touched[job.hosted] = None
 
     def given(self, command: commands.JobsGiven) -> None:
@@ -842,12 +842,12 @@ class Worker(Part):
 
     def parked(self, command: commands.JobParked) -> None:
         """Park a job that awaits a child, or queue it to resume."""
-        job = self._named(command.custodian, command.task, command.attempt)
+        job = self._named(command.leader, command.task, command.attempt)
         if job is None:
             return
         if command.waiting and job.state == HANDED:
             job.hosted.park(job)
-            self._parkings.setdefault((job.custodian, True), []).append(key_of(job))
+            self._parkings.setdefault((job.leader, True), []).append(key_of(job))
         elif not command.waiting and job.state == PARKED:
             job.hosted.come_back(job)
         self._touched[job.hosted] = None
@@ -912,12 +912,12 @@ class Worker(Part):
 
     def progress(self, command: commands.JobProgress) -> None:
         """Forward a running handler's progress to its leader."""
-        job = self._named(command.custodian, command.task, command.attempt)
+        job = self._named(command.leader, command.task, command.attempt)
         if job is not None:
             fraction = max(0, min(command.fraction, 1_000_000))
             text = command.text[:TEXT_LIMIT]
             job.progress = Progress(command.task, command.attempt, fraction, text)
-            self._outbox.send(job.custodian, job.progress, prompt=True)
+            self._outbox.send(job.leader, job.progress, prompt=True)
 
     # Steps.
 
@@ -926,17 +926,17 @@ class Worker(Part):
         mono = now.monotonic_ns
         for hosted in self._touched:
             self._start(hosted, mono, now.own_wall_ns // MILLISECOND_NS)
-        for (custodian, waiting), keys in self._parkings.items():
+        for (leader, waiting), keys in self._parkings.items():
             for at in range(0, len(keys), BATCH_LIMIT):
-                self._outbox.send(custodian, Parked(tuple(keys[at : at + BATCH_LIMIT]), waiting))
+                self._outbox.send(leader, Parked(tuple(keys[at : at + BATCH_LIMIT]), waiting))
         self._parkings.clear()
         if self._answers:
             self._spending.tell(mono)
-            for custodian, outcomes in self._answers.items():
-                self._delivery.send(custodian, outcomes, now)
+            for leader, outcomes in self._answers.items():
+                self._delivery.send(leader, outcomes, now)
             self._answers.clear()
-            for custodian, outcome in self._delivery.drop_beyond_limits(mono):
-                self._let_go(custodian, [outcome])
+            for leader, outcome in self._delivery.drop_beyond_limits(mono):
+                self._let_go(leader, [outcome])
         if self._touched:
             for hosted in self._touched:
                 if hosted.slots or hosted.held:
@@ -956,7 +956,7 @@ class Worker(Part):
                 hosted.queue.take(job)
                 hosted.resume(job)
                 resumed.append(job)
-                self._parkings.setdefault((job.custodian, False), []).append(key_of(job))
+                self._parkings.setdefault((job.leader, False), []).append(key_of(job))
             elif job.lease_until <= now:
                 why = "its lease ended before it began"
                 self._end(job, outcome_without_value(job, "cancelled", "LeaseOver", why))
@@ -1010,8 +1010,8 @@ class Worker(Part):
         self._load.wake(mono)
 
     def _beat(self, now: int) -> None:
-        for custodian, jobs in self._jobs.items():
-            self._outbox.send(custodian, beat_of(self._boot, jobs.values()), prompt=True)
+        for leader, jobs in self._jobs.items():
+            self._outbox.send(leader, beat_of(self._boot, jobs.values()), prompt=True)
             for job in jobs.values():
                 job.is_delayed = False
         self._beat_at = now + self._parameters.beat_ns if self._jobs else NEVER
@@ -1031,7 +1031,7 @@ class Worker(Part):
         check_held(self._jobs, self._hosted.values(), self._bytes)
         self._step_client.check_running(
             {
-                (job.custodian, *job.key)
+                (job.leader, *job.key)
                 for jobs in self._jobs.values()
                 for job in jobs.values()
                 if job.state != ENDED and not job.is_stopped
@@ -1196,10 +1196,10 @@ class Spending:
                 outcome.elapsed_us,
                 outcome.spent,
             )
-            told.setdefault((held.custodian, held.hosted.spec.name, state), []).append(ran)
+            told.setdefault((held.leader, held.hosted.spec.name, state), []).append(ran)
         self._ended.clear()
-        for (custodian, skill, state), attempts in told.items():
-            self._outbox.emit(AttemptsRan(custodian, skill, tuple(attempts), state))
+        for (leader, skill, state), attempts in told.items():
+            self._outbox.emit(AttemptsRan(leader, skill, tuple(attempts), state))
 
 
 def check_held(
@@ -1207,11 +1207,11 @@ def check_held(
 ) -> None:
     """Check that each job is held once, and that the counts and sizes match the jobs."""
     running: dict[Hosted, int] = {}
-    for custodian, jobs in held.items():
-        assert jobs, "held-once: an empty custodian is kept"
+    for leader, jobs in held.items():
+        assert jobs, "held-once: an empty leader is kept"
         assert len(jobs) <= JOBS_PER_LEADER_LIMIT, "held-once: too many jobs"
         for key, job in jobs.items():
-            assert (job.custodian, job.key) == (custodian, key), "held-once: misfiled"
+            assert (job.leader, job.key) == (leader, key), "held-once: misfiled"
             size -= 0 if job.state == ENDED else job.size
             if job.state == HANDED:
                 running[job.hosted] = running.get(job.hosted, 0) + 1

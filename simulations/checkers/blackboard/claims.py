@@ -25,7 +25,7 @@ class ClaimsAreHonoured:
 
     def __init__(self) -> None:
         self._left: dict[tuple[bytes, str, bytes], int] = {}
-        """Tasks that a claimer may still be sent: by custodian, lot and claimer."""
+        """Tasks that a claimer may still be sent: by leader, lot and claimer."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows decisions and attempts."""

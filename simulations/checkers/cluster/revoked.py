@@ -39,7 +39,7 @@ class RevokedStayOut:
             case MemberUp():
                 self._expect_unknown(world, peer, event.peer, "takes it for a member")
             case JobHanded():
-                self._expect_unknown(world, peer, event.custodian, "runs its", event.task)
+                self._expect_unknown(world, peer, event.leader, "runs its", event.task)
             case Sent():
                 self._expect_unknown(world, peer, event.to, "sends it", event.message)
 

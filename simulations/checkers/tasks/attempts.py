@@ -71,9 +71,9 @@ class AttemptsRunOnce:
             self._handed[attempt] = where
             return
         sent = self._on_the_way.get(event.task, {})
-        if sent.pop((event.custodian, peer.peer, event.attempt), False):
+        if sent.pop((event.leader, peer.peer, event.attempt), False):
             return  # It belongs to the task that had the key before.
-        if world.by_id[event.custodian].liar is not None or world.promises.may_repeat(event.task):
+        if world.by_id[event.leader].liar is not None or world.promises.may_repeat(event.task):
             return
         if event.is_brought:
             if any((it.name, it.starts) == before and it.core is not None for it in world.peers):

@@ -67,11 +67,11 @@ from simulations.world.world import Violation, World
 
 LOOKED_EVERY_NS = 2 * SECOND_NS
 FOLLOWED_NS = 5 * SECOND_NS
-"""A custodian that runs for so long has stopped what was to be stopped."""
+"""A leader that runs for so long has stopped what was to be stopped."""
 CLAIMED_NS = 3 * SECOND_NS
 """So long after its time a child that nobody claimed is stopped."""
 HEALED_NS = 20 * SECOND_NS
-"""So long after faults stop every worker has heard what its custodian wants stopped."""
+"""So long after faults stop every worker has heard what its leader wants stopped."""
 CLAIM_NS = 30 * SECOND_NS
 LOST = "lost"
 STOPPED = (CANCELLED, DEAD, EXPIRED, FAILED)
@@ -249,7 +249,7 @@ class ChildrenFollow:
             kept.state = ""
 
     def _may_begin(self, world: World, task: str, kept: Kept) -> None:
-        """No attempt follows one that was spent, as far as the custodian heard how it ended."""
+        """No attempt follows one that was spent, as far as the leader heard how it ended."""
         is_heard = kept.spent and kept.ends.get(kept.spent, LOST) not in (LOST, "cancelled")
         if is_heard and _had_rival(world, task, kept.spent):
             kept.spent = 0

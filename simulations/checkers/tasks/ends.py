@@ -288,8 +288,8 @@ class NoLateStarts:
                     if (late_ns := self._late_ns(world, peer, key.task)) > LATE_NS:
                         world.coverage["an attempt is sent after its deadline"] += 1
                         self._late[peer.peer, key.task, key.attempt] = late_ns
-            case JobHanded(custodian, task, attempt) if event.has_deadline:
-                if late_ns := self._late.get((custodian, task, attempt), 0):
+            case JobHanded(leader, task, attempt) if event.has_deadline:
+                if late_ns := self._late.get((leader, task, attempt), 0):
                     raise Violation(f"no-late-start: {task} starts {late_ns} ns after its deadline")
 
     def _late_ns(self, world: World, leader: SimulatedPeer, task: str) -> int:

@@ -42,7 +42,7 @@ MOVING_NS, SWEEP_NS = 5 * SECOND_NS, SECOND_NS
 CAUGHT_UP_NS = 5 * SECOND_NS
 """The replicas of a peer that has started count towards a majority again after this long."""
 IN_VAIN_NS = SECOND_NS
-"""Custodians that compete for few slots take some hundred milliseconds to hand them round."""
+"""Leaders that compete for few slots take some hundred milliseconds to hand them round."""
 LOOK_NS = 50 * MILLISECOND_NS
 
 
@@ -83,7 +83,7 @@ class LossesAreSeenAtOnce:
                 self._check_delay(world, key.task)
                 del self._lost[key.task]
             case JobHanded() if event.is_brought:
-                self._brought(world.by_id[event.custodian], peer, event)
+                self._brought(world.by_id[event.leader], peer, event)
             case AttemptsFailed():
                 for attempt in event.attempts:
                     self._ended(world, peer, attempt[0])
@@ -146,7 +146,7 @@ class LossesAreSeenAtOnce:
             self._lost.clear()
 
     def _worker_lost(self, world: World, peer: SimulatedPeer, job: JobFinished) -> None:
-        leader = world.by_id[job.custodian]
+        leader = world.by_id[job.leader]
         is_current = self._out.get(job.task) == (leader, peer.peer, job.attempt)
         if is_current and len(self._missing(world)) <= 1:
             self._lost[job.task] = (leader, world.now, "worker")

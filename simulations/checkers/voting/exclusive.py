@@ -88,7 +88,7 @@ class ExclusiveTasks:
         self._suspended: dict[str, _Handed] = {}
         self._parents: dict[str, str] = {}
         self._newest: dict[str, int] = {}
-        """The attempt that a custodian waits for; 0 for none."""
+        """The attempt that a leader waits for; 0 for none."""
         self._never_run: set[Attempt] = set()
         """The attempts that were sent, and neither ran nor were lost. Workers refused them."""
         self._undone: dict[str, None] = {}
@@ -289,7 +289,7 @@ class ExclusiveTasks:
 
 
 def _had_trouble(world: World) -> bool:
-    """Whether something has happened that can keep a custodian from renewing a lease."""
+    """Whether something has happened that can keep a leader from renewing a lease."""
     is_cut = world.coverage["frames lost"] or world.coverage["a frame without a link"]
     return bool(is_cut) or any(
         peer.paused_until or peer.clocks.jumped_ns or peer.clocks.drift_most_ppm

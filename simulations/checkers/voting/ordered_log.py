@@ -189,7 +189,7 @@ class LogIsLinearisable:
             for signed in block.orders:
                 order = msgspec.msgpack.decode(signed.body, type=Order)
                 results = model.apply(height, block.time_ms, order.actions)
-                # Custodians put leases of exclusive tasks in order, and no caller is told.
+                # Leaders put leases of exclusive tasks in order, and no caller is told.
                 wanted = [
                     result
                     for action, result in zip(order.actions, results, strict=True)

@@ -77,7 +77,7 @@ def test_what_finished_is_not_done_again_whoever_dies(seed: int) -> None:
             mesh.restart(victim)
         mesh.client.send(handle.id, "word", "go")
         mesh.run_until(mesh.questions)
-        for peer in mesh.peers:  # its custodian, too: all that it had kept is on disk
+        for peer in mesh.peers:  # its leader, too: all that it had kept is on disk
             mesh.kill(peer)
         for peer in mesh.peers:
             mesh.restart(peer)

@@ -173,7 +173,7 @@ class FakeDriver:
             (
                 "execute",
                 events.RunJob(
-                    custodian=PEER,
+                    leader=PEER,
                     task=task.id,
                     term=1,
                     attempt=task.attempt,
@@ -195,8 +195,8 @@ class FakeDriver:
 
     def _ended(self, command: commands.JobsEnded) -> None:
         settled = []
-        for custodian, outcome in command.ends:
-            assert custodian == PEER
+        for leader, outcome in command.ends:
+            assert leader == PEER
             task = self.tasks[outcome.task]
             skill = task.spec.skill
             if not task.parked:
@@ -232,7 +232,7 @@ class FakeDriver:
         task.parked = command.waiting
         self.running[task.spec.skill] += -1 if command.waiting else 1
         if not command.waiting:
-            key = (command.custodian, command.task, command.attempt)
+            key = (command.leader, command.task, command.attempt)
             self.outbox.append(("execute", events.ResumeJobs((key,))))
         else:
             self._fill(task.spec.skill)
@@ -273,7 +273,7 @@ class FakeDriver:
                 strategy="auction",
                 parent=task.spec.parent,
                 traceparent="",
-                custodian=PEER,
+                leader=PEER,
                 accepted_wall_ns=0,
                 settled_wall_ns=0,
                 value=msgspec.Raw(b"") if done is None else done.value,

@@ -153,8 +153,7 @@ class Flight:
         match outward:
             case Execute(RunJobs(jobs)):
                 ends = tuple(
-                    (job.custodian, Outcome(job.task, job.attempt, "ok", job.input, 5))
-                    for job in jobs
+                    (job.leader, Outcome(job.task, job.attempt, "ok", job.input, 5)) for job in jobs
                 )
                 self.core.submit(JobsEnded(ends), self.now)
             case Execute(Write() as write):

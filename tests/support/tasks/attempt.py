@@ -19,7 +19,7 @@ class Attempt:
         self.mesh = mesh
         self.task = task
         self.peer, self.job = mesh.running(task)
-        self.key = (self.job.custodian, task, self.job.attempt)
+        self.key = (self.job.leader, task, self.job.attempt)
 
     @property
     def is_running(self) -> bool:

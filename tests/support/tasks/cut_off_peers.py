@@ -18,6 +18,6 @@ def imported(made, task):
     made.run_until(lambda: made.is_recorded(task) and not made["c"].tasks.importing)
     made.run(100 * MILLISECOND_NS)
     view = made.view(task)
-    assert (view.partition, view.custodian) == (made.partition_of(task), made["a"].id)
+    assert (view.partition, view.leader) == (made.partition_of(task), made["a"].id)
     assert made["c"].tasks.view(task) is None
     return view

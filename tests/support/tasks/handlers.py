@@ -1,4 +1,4 @@
-"""Handlers that have steps kept, as their custodian sees them: what the peers that run them say."""
+"""Handlers that have steps kept, as their leader sees them: what the peers that run them say."""
 
 from typing import Any
 
@@ -52,18 +52,18 @@ def timed(place: str, kind: str, milliseconds: int, label: str = "") -> Step:
 
 
 class Handler:
-    """The current attempt at one task of `custodian`, run by another peer."""
+    """The current attempt at one task of `leader`, run by another peer."""
 
-    def __init__(self, mesh: Mesh, custodian: Peer, task: str) -> None:
+    def __init__(self, mesh: Mesh, leader: Peer, task: str) -> None:
         self.mesh = mesh
-        self.custodian = custodian
+        self.leader = leader
         self.task = task
         self.number = 0
         self.worker_version: int | None = None
 
     @property
     def attempt(self) -> events.AttemptView:
-        return self.custodian.view(self.task).history[-1]
+        return self.leader.view(self.task).history[-1]
 
     @property
     def peer(self) -> Peer:
@@ -85,7 +85,7 @@ class Handler:
 
     def _answer(self, peer: Peer, wanted: msgspec.Struct) -> StepsTold:
         before = len(self.mesh.sent)
-        self.custodian.receive(peer, wanted)
+        self.leader.receive(peer, wanted)
         answers = [m for _, _, m in self.mesh.sent[before:] if isinstance(m, StepsTold)]
         (answer,) = [each for each in answers if each.number == self.number]
         return answer
@@ -102,7 +102,7 @@ class Handler:
 
     def end(self, status: str = "ok", value: object = None, **fields: Any) -> None:
         attempt = self.attempt
-        key = (self.custodian.id, self.task, attempt.attempt)
+        key = (self.leader.id, self.task, attempt.attempt)
         encoded = NIL if value is None else raw(value)
         outcome = Outcome(self.task, attempt.attempt, status, encoded, 1000, **fields)
         self.peer.end(key, outcome)
@@ -114,15 +114,15 @@ class Handler:
 
     @property
     def is_running(self) -> bool:
-        if self.custodian.view(self.task).state != "running":
+        if self.leader.view(self.task).state != "running":
             return False
-        return (self.custodian.id, self.task, self.attempt.attempt) in self.peer.running
+        return (self.leader.id, self.task, self.attempt.attempt) in self.peer.running
 
 
 def begin(
     *skills: SkillSpec, names: str = "abc", slots: int = 100, **fields: Any
 ) -> tuple[Mesh, Handler]:
-    """A custodian `a` with one task of the first skill, which another peer runs by now."""
+    """A leader `a` with one task of the first skill, which another peer runs by now."""
     made = Mesh(*names, **fields)
     hosted = [(one, slots) for one in (*skills, skill())]
     made.start("a")

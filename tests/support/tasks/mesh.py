@@ -131,7 +131,7 @@ def echo(duration_ns: int = 10 * MILLISECOND_NS) -> Run:
 def one_by_one(peer: "Peer", job: events.RunJob) -> tuple[int, Outcome]:
     """Agents with one slot: a job's input is how many milliseconds it takes."""
     now = peer.mesh.now
-    key = (job.custodian, job.task, job.attempt)
+    key = (job.leader, job.task, job.attempt)
     lasts = msgspec.msgpack.decode(job.input) * MILLISECOND_NS
     ends = max([now, *(peer.ends[other] for other in peer.running if other != key)])
     peer.begins[key], peer.ends[key] = ends, ends + lasts
@@ -234,7 +234,7 @@ class Peer:
         return self.mesh.request
 
     def children(self, request: int) -> list[str]:
-        """What a handler here called, once its custodian has it on disk."""
+        """What a handler here called, once its leader has it on disk."""
         told = [event for event in self.seen(events.ChildrenAccepted) if event.request == request]
         return [task for event in told for task in event.tasks]
 
@@ -387,7 +387,7 @@ class Mesh:
             self._step()
 
     def settle(self, limit_ns: int = 600 * SECOND_NS) -> None:
-        """Runs until no live custodian has undecided tasks."""
+        """Runs until no live leader has undecided tasks."""
         self.run_until(lambda: not any(peer.tasks.kept_undecided for peer in self.up()), limit_ns)
 
     def outlast_retention(self) -> None:
@@ -883,7 +883,7 @@ class Mesh:
                         outcome = Outcome(key[1], key[2], "returned", NIL, 0)
                         self.after(0, self._ending(peer, key, outcome))
             case events.JobBrought(task, attempt, run) if run is not None:
-                peer.running[run.custodian, task, attempt] = run
+                peer.running[run.leader, task, attempt] = run
             case events.ResumeJobs(jobs):
                 peer.resumed.extend(jobs)
 
@@ -895,7 +895,7 @@ class Mesh:
                 self._step_of(peer, PARTITIONS, machine.submit(answer, self.clock()))
 
     def _run(self, peer: Peer, job: events.RunJob) -> None:
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         assert key not in peer.running, "an attempt runs twice in one process"
         peer.running[key] = job
         peer.started.append(job)

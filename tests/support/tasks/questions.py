@@ -13,7 +13,7 @@ ROOT = KeyOf(MESH)
 
 
 def asked(*questions: Any, names: str = "abc") -> tuple[Mesh, Handler]:
-    """A custodian `a` with a workflow that asks these."""
+    """A leader `a` with a workflow that asks these."""
     made, handler = begin(workflow(), names=names)
     handler.keep(*(questions or (ask("1"),)))
     return made, handler

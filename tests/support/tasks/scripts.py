@@ -50,7 +50,7 @@ class Scripts:
         return None
 
     def _go_on(self, call: _Call, answer: Any) -> None:
-        key = (call.job.custodian, call.job.task, call.job.attempt)
+        key = (call.job.leader, call.job.task, call.job.attempt)
         if call.peer.machine is not call.machine or key not in call.peer.running:
             self.calls.remove(call)
             return
@@ -107,7 +107,7 @@ class Scripts:
 
     def _give_up(self, call: _Call) -> None:
         job = call.job
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         self.calls.remove(call)
         if call.peer.machine is call.machine and key in call.peer.running:
             call.peer.end(key, Outcome(job.task, job.attempt, "cancelled", raw(None), 1000))

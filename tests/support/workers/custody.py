@@ -53,7 +53,7 @@ def refusal_of(end: JobEnd) -> str:
 
 
 class Custody:
-    """A custodian and the peer between, as far as one task sees them.
+    """A leader and the peer between, as far as one task sees them.
 
     `skills` answers calls: a value, an exception, or `OPEN` for a child that goes on.
     """

@@ -16,9 +16,9 @@ from protocols.tasks.records import TasksRecorded
 from protocols.tasks.state.task import FINISHED
 from tests.support.tasks.mesh import RECORD_DECODER, Mesh, Peer, skill, spec
 
-CUSTODIANS = ("a", "b")
+LEADERS = ("a", "b")
 WORKERS = ("u", "v", "w")
-NAMES = CUSTODIANS + WORKERS
+NAMES = LEADERS + WORKERS
 LIMIT_NS = 900 * SECOND_NS
 
 PARAMETERS = TaskParameters(losses=1000, retry_most_ns=SECOND_NS)
@@ -49,21 +49,21 @@ class Agents:
         return Outcome(job.task, job.attempt, "ok", job.input, 20_000)
 
     def park(self, peer: Peer, job: events.RunJob, machine: object) -> None:
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         if peer.machine is not machine or key not in peer.running:
             return
         peer.command(commands.JobParked(*key, True))
         self.mesh.after(5 * MILLISECOND_NS, lambda: self.come_back(peer, job, machine))
 
     def come_back(self, peer: Peer, job: events.RunJob, machine: object) -> None:
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         if peer.machine is not machine or key not in peer.running:
             return
         peer.command(commands.JobParked(*key, False))
         self.mesh.after(5 * MILLISECOND_NS, lambda: self.finish(peer, job, machine))
 
     def finish(self, peer: Peer, job: events.RunJob, machine: object) -> None:
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         if peer.machine is not machine or key not in peer.running:
             return
         if key in peer.resumed:
@@ -73,7 +73,7 @@ class Agents:
 
 
 class TasksMachine(RuleBasedStateMachine):
-    """Two custodians and three workers, of which the custodians work too."""
+    """Two leaders and three workers, of which the leaders work too."""
 
     @initialize(
         seed=st.integers(0, 2**32),
@@ -92,7 +92,7 @@ class TasksMachine(RuleBasedStateMachine):
         self.mesh.lead_one_each("ab")
         self.mesh.loss, self.mesh.duplication = loss, duplication
 
-    @rule(name=st.sampled_from(CUSTODIANS), tasks=st.integers(1, 30), options=st.data())
+    @rule(name=st.sampled_from(LEADERS), tasks=st.integers(1, 30), options=st.data())
     def submit(self, name: str, tasks: int, options: st.DataObject) -> None:
         peer = self.mesh[name]
         if peer.machine is None:
@@ -129,7 +129,7 @@ class TasksMachine(RuleBasedStateMachine):
         """Return the tasks that a client was told of, by id."""
         return {
             task: given
-            for name in CUSTODIANS
+            for name in LEADERS
             for event in self.mesh[name].seen((events.TasksAccepted, events.ChildrenAccepted))
             if event.request in self.offered
             for task, given in zip(event.tasks, self.offered[event.request], strict=True)
@@ -151,20 +151,20 @@ class TasksMachine(RuleBasedStateMachine):
         if self.mesh[name].machine is None:
             self.mesh.start(name)
 
-    @rule(name=st.sampled_from(CUSTODIANS))
+    @rule(name=st.sampled_from(LEADERS))
     def checkpoint(self, name: str) -> None:
         peer = self.mesh[name]
         if peer.machine is not None:
             peer.records = [msgspec.msgpack.encode(record) for record in peer.tasks.snapshot()]
 
-    @rule(name=st.sampled_from(CUSTODIANS), index=st.integers(0, 10_000))
+    @rule(name=st.sampled_from(LEADERS), index=st.integers(0, 10_000))
     def cancel(self, name: str, index: int) -> None:
         peer = self.mesh[name]
         if peer.machine is not None and peer.accepted:
             task = peer.accepted[index % len(peer.accepted)]
             peer.command(commands.CancelTasks(1, task))
 
-    @rule(name=st.sampled_from(CUSTODIANS), index=st.integers(0, 10_000))
+    @rule(name=st.sampled_from(LEADERS), index=st.integers(0, 10_000))
     def submit_again(self, name: str, index: int) -> None:
         keyed = [given.key for given in self.acknowledged().values() if given.key]
         peer = self.mesh[name]
@@ -207,7 +207,7 @@ class TasksMachine(RuleBasedStateMachine):
         self.mesh.run(20 * SECOND_NS)
         self.note_ends()
         tasks = set(self.acknowledged())
-        for name in CUSTODIANS:
+        for name in LEADERS:
             peer = self.mesh[name]
             recorded = {
                 entry.task

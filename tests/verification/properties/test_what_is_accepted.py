@@ -107,7 +107,7 @@ class Peer:
         told = JobEnd(job=1, status="ok", value=value)
         ((end,),) = (heard.ends for heard in for_peer().feed(pack(Ended(ends=[told]))))
         outcome = outcome_of(RunningJob(1, run), end)
-        self.submit(JobsEnded(((run.custodian, outcome),)))
+        self.submit(JobsEnded(((run.leader, outcome),)))
         self.tell()
         return outcome
 

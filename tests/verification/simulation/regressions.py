@@ -20,7 +20,7 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     ("partitions-recovery", 100),
     # A peer wins slots, takes tasks and says nothing more: others' slots idle beside the line.
     ("byzantine-defaulter", 1),
-    # A paused custodian gives an attempt up, and finds its result in the queue.
+    # A paused leader gives an attempt up, and finds its result in the queue.
     ("paused-peer", 20001),
     # A peer on an older copy of its disk gives the ids of old tasks to new ones.
     ("restored-backup", 0),
@@ -34,7 +34,7 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 50165),
     # A peer on an older copy of its disk is accused in an incarnation that it has forgotten.
     ("everything-at-once", 50277),
-    # A custodian that restarts knows no schema of a peer that is away, and takes a garbled result.
+    # A leader that restarts knows no schema of a peer that is away, and takes a garbled result.
     ("everything-at-once", 100671),
     ("everything-at-once", 300142),
     # A delete removes what its writer never saw, and what that had removed is back.
@@ -51,9 +51,9 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 3000273),
     # An elector that lost its disk signs once more, and is one of the f.
     ("everything-at-once", 88011),
-    # A drained peer holds a result for a custodian that never comes back.
+    # A drained peer holds a result for a leader that never comes back.
     ("disk-trouble", 107),
-    # A custodian dies between accepting a task and saying so; its deadline counts from the asking.
+    # A leader dies between accepting a task and saying so; its deadline counts from the asking.
     ("clock-trouble", 60000),
     # The only disk with an op loses it, while others have what its writer wrote after it.
     ("board", 1011),
@@ -71,7 +71,7 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     ("byzantine-forker", 5100004),
     # Ops that name numbers still to come take each other's places in a ring.
     ("byzantine-eraser", 1200000),
-    # Two suspects of different custodians end one worker, and the wrong one is taken for poison.
+    # Two suspects of different leaders end one worker, and the wrong one is taken for poison.
     ("everyday", 2),
     # An elector that was removed while it was away asks itself.
     ("byzantine-perjurer", 23),
@@ -83,7 +83,7 @@ SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     ("everyday", 12000001),
     # Two are left, and the clock of one is an hour ahead: entries that have not ended are dropped.
     ("everything-at-once", 13000016),
-    # A custodian that was stopped blames a worker for the result of its successor's attempt.
+    # A leader that was stopped blames a worker for the result of its successor's attempt.
     ("exclusive", 0),
     # A child that a late result of its parent stops has an undo step that fails.
     ("unclaimed", 1004),
@@ -321,7 +321,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 1957526083),
     # A peer that was drained is started again, and is given an attempt.
     ("everything-at-once", 29944),
-    # A custodian that was stopped tells of an attempt that its successor has long replaced.
+    # A leader that was stopped tells of an attempt that its successor has long replaced.
     ("everything-at-once", 1713755308),
     # An attempt that was given back before it began is sent again.
     ("everything-at-once", 1594444890),

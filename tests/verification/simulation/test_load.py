@@ -1,4 +1,4 @@
-"""Peers' load, from the worker that has it to the custodian that chooses, by gossip alone."""
+"""Peers' load, from the worker that has it to the leader that chooses, by gossip alone."""
 
 from collections import Counter
 
@@ -40,7 +40,7 @@ class Runs:
 
 
 def calls_meet(seed: int, is_busy: bool) -> Counter[str]:
-    """Who runs single tasks of one custodian while another one's fill the second peer."""
+    """Who runs single tasks of one leader while another one's fill the second peer."""
     runs = Runs()
     world = World(seed, 4, checkers=(runs,))
     here, busy, idle, elsewhere = world.peers

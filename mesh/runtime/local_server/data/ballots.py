@@ -593,7 +593,7 @@ class BallotService:
                 self._has_tasks.set()
             case SubmissionRefused() if event.request in self._asked:
                 self._no_answer(event.request, event.kind, event.message)
-            case TasksSettled() | ChildrenSettled(custodian=b"") if self._tasks:
+            case TasksSettled() | ChildrenSettled(leader=b"") if self._tasks:
                 for end in event.settled:
                     self._settled(end, is_from_here=isinstance(event, TasksSettled))
             case AttemptsFailed() if self._tasks:

@@ -55,7 +55,7 @@ class AllTasks:
             view.task, view.skill, view.traceparent[3:35], view.parent or None,
             seconds(view.accepted_wall_ns), seconds(view.settled_wall_ns), view.state,
             view.attempts, view.error_kind or None, view.result_bytes if has_ended else None,
-            view.elapsed_us / 1000 if has_ended else None, self._name_of(view.custodian),
+            view.elapsed_us / 1000 if has_ended else None, self._name_of(view.leader),
         )  # fmt: skip
 
     def _attempts(self, view: TaskView) -> list[Row]:
@@ -66,7 +66,7 @@ class AllTasks:
                 seconds(each.started_wall_ns), seconds(each.ended_wall_ns), each.status,
                 each.message or None, int(each.attempt != last) if each.ended_wall_ns else None,
                 None, None, view.elapsed_us / 1000 if each.status == "ok" else None,
-                self._name_of(view.custodian),
+                self._name_of(view.leader),
             )
             for each in view.history
         ]  # fmt: skip

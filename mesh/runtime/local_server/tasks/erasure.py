@@ -326,7 +326,7 @@ def _remains_of(views: list[TaskView]) -> dict[str, list[str]]:
 
 
 def _store_of(view: TaskView) -> int | bytes:
-    return view.custodian if view.partition == LOCAL else view.partition
+    return view.leader if view.partition == LOCAL else view.partition
 
 
 def _is_below(view: TaskView, top: str, views: dict[str, TaskView], kept: tuple[str, ...]) -> bool:

@@ -86,8 +86,8 @@ class OutcomeService:
         if not (self._waiters or self._requests):
             return
         match event:
-            # With a custodian, the event is meant for handlers.
-            case TasksSettled() | ChildrenSettled(custodian=b""):
+            # With a leader, the event is meant for handlers.
+            case TasksSettled() | ChildrenSettled(leader=b""):
                 for end in event.settled:
                     for waiter in self._waiters.get(end.task, ()):
                         waiter.end = waiter.end or end

@@ -193,7 +193,7 @@ class TaskService:
         self._interested: dict[str, list[Link]] = {}
         """By `_named`: whom to tell how a task ends."""
         self._untold: dict[Link, dict[tuple[bytes, str], int]] = {}
-        """Tasks that have ended, by custodian, and the sizes of their results, which wait for slow
+        """Tasks that have ended, by leader, and the sizes of their results, which wait for slow
         readers."""
 
     # From connections.
@@ -524,12 +524,12 @@ class TaskService:
         tasks: dict[bytes, list[str]] = {}
         size = 0
         while untold and size < UNREAD_BYTES:
-            custodian, task = next(iter(untold))
-            size += untold.pop((custodian, task))
-            tasks.setdefault(custodian, []).append(task)
+            leader, task = next(iter(untold))
+            size += untold.pop((leader, task))
+            tasks.setdefault(leader, []).append(task)
         clients = tasks.pop(b"", ())
-        for custodian, children in tasks.items():
-            self._driver.submit(AwaitTasks(custodian, tuple(children)))
+        for leader, children in tasks.items():
+            self._driver.submit(AwaitTasks(leader, tuple(children)))
         if not clients:
             return
 
@@ -555,7 +555,7 @@ class TaskService:
             case events.TasksSettled():
                 self._settled(event.settled, b"", is_from_here=True)
             case events.ChildrenSettled():
-                self._settled(event.settled, event.custodian, is_from_here=False)
+                self._settled(event.settled, event.leader, is_from_here=False)
             case events.TasksAccepted() | events.ChildrenAccepted():
                 self._accepted(event)
             case events.SubmissionRefused():
@@ -578,21 +578,21 @@ class TaskService:
 
     def _accepted(self, event: events.TasksAccepted | events.ChildrenAccepted) -> None:
         group = self._submissions.pop(event.request, [])
-        custodian = event.custodian if isinstance(event, events.ChildrenAccepted) else b""
+        leader = event.leader if isinstance(event, events.ChildrenAccepted) else b""
         for at, submission in enumerate(group):
             tasks = event.tasks if len(group) == 1 else event.tasks[at : at + 1]
-            self._tell_accepted(submission, list(tasks), custodian, event.copies)
+            self._tell_accepted(submission, list(tasks), leader, event.copies)
 
     def _tell_accepted(
-        self, submission: Submission, tasks: list[str], custodian: bytes, copies: int
+        self, submission: Submission, tasks: list[str], leader: bytes, copies: int
     ) -> None:
         connection, request, command = submission
         connection.unanswered -= 1
         is_detached = command.is_detached
         if not (connection.closed or is_detached):
             for task in tasks:
-                self._interest(_named(task, custodian), connection)
-        whose = text_id(custodian) if custodian else ""
+                self._interest(_named(task, leader), connection)
+        whose = text_id(leader) if leader else ""
         hint = self._hints.changed(connection)
         first = command.tasks[0]
         told = Accepted(
@@ -642,14 +642,14 @@ class TaskService:
         connection.send(refusal)
 
     def _settled(
-        self, settled: tuple[events.Settled, ...], custodian: bytes, *, is_from_here: bool
+        self, settled: tuple[events.Settled, ...], leader: bytes, *, is_from_here: bool
     ) -> None:
         names: dict[bytes, str] = {}
         batches: dict[Link, list[SettledTask]] = {}
         unread: dict[Link, int] = {}
-        whose = text_id(custodian) if custodian else ""
+        whose = text_id(leader) if leader else ""
         for end in settled:
-            name = _named(end.task, custodian) if custodian else end.task
+            name = _named(end.task, leader) if leader else end.task
             connections = self._interested.pop(name, None)
             if connections is None:
                 continue
@@ -661,7 +661,7 @@ class TaskService:
                 before = unread.get(connection) or connection.unsent
                 if before and before + size > UNREAD_BYTES:
                     self._interested.setdefault(name, []).append(connection)
-                    self._untold.setdefault(connection, {})[custodian, end.task] = size
+                    self._untold.setdefault(connection, {})[leader, end.task] = size
                     continue
                 unread[connection] = before + size
                 connection.tasks.pop(name, None)
@@ -855,15 +855,15 @@ def _kept_step(step: StepTold) -> KeptStep:
     )
 
 
-def _named(task: str, custodian: bytes) -> str:
+def _named(task: str, leader: bytes) -> str:
     """Returns the key for an interest in a task, which for handlers includes its leader."""
-    return f"{task} {custodian.hex()}" if custodian else task
+    return f"{task} {leader.hex()}" if leader else task
 
 
-def _settled_task(end: events.Settled, producer: str, custodian: str) -> SettledTask:
+def _settled_task(end: events.Settled, producer: str, leader: str) -> SettledTask:
     return SettledTask(
         end.task, end.state, end.value or NIL, end.error_kind, end.error_message, end.attempts,
-        end.incomplete, producer, end.confidence, end.elapsed_us, custodian, end.warnings,
+        end.incomplete, producer, end.confidence, end.elapsed_us, leader, end.warnings,
     )  # fmt: skip
 
 

@@ -356,7 +356,7 @@ class Views:
             "incomplete": view.incomplete,
             "producer": self.name_of(view.producer) or None,
             "skill": f"{view.skill}@{view.version}",
-            "custodian": self.name_of(view.custodian),
+            "custodian": self.name_of(view.leader),
             "partition": None if view.partition == LOCAL else view.partition,
             "parent": view.parent or None,
             "trace": view.traceparent or None,
@@ -381,7 +381,7 @@ class Views:
             "steps_bytes": view.step_bytes,
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
-            "accepted_by": self.name_of(view.accepted_by or view.custodian),
+            "accepted_by": self.name_of(view.accepted_by or view.leader),
             "submitted_by": self._submitter(view),
             "principal": view.principal or None,
             "budget": None if view.budget is None else by_unit(view.budget),
@@ -414,7 +414,7 @@ class Views:
     def _submitter(self, view: TaskView) -> str | None:
         if not view.submitted_by:
             return None
-        return self.person(f"{text_id(view.accepted_by or view.custodian)} {view.submitted_by}")
+        return self.person(f"{text_id(view.accepted_by or view.leader)} {view.submitted_by}")
 
     def _runs_at(self, view: TaskView) -> str | None:
         """Return where a task's current attempt runs, or None if none was sent."""

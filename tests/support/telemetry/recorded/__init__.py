@@ -38,6 +38,6 @@ def events(path: Path, name: str) -> Path:
 
 
 def view() -> dict[str, Any]:
-    """The review as its custodian told it."""
+    """The review as its leader told it."""
     told: dict[str, Any] = json.loads((HERE / "why.json").read_text(encoding="utf-8"))
     return told

@@ -60,7 +60,7 @@ def test_tasks_whose_workers_peer_is_killed_complete_elsewhere(
         assert victim not in {client.task(handle.id)["producer"] for handle in handles}
 
 
-def test_a_killed_custodian_has_its_tasks_and_results_again_when_it_is_started(
+def test_a_killed_leader_has_its_tasks_and_results_again_when_it_is_started(
     mortals: LocalMesh, tmp_path: Path
 ) -> None:
     path, gate = tmp_path / "marks", tmp_path / "gate"

@@ -85,7 +85,7 @@ def test_the_least_loaded_peers_take_tasks_and_a_busy_one_fewer(lanes: LocalMesh
 
 @pytest.mark.slow
 def test_a_peer_that_is_busy_for_somebody_else_is_passed_over_by_single_tasks(tmp_path) -> None:
-    """Its load comes by gossip: this custodian sent nothing there.
+    """Its load comes by gossip: this leader sent nothing there.
 
     It says that it has more to do than any other peer can seem to have, on a machine however
     busy. The mesh is new, because the cancelled tasks of other tests leave a load behind, which

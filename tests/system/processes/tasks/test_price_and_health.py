@@ -38,7 +38,7 @@ def say(words: Path) -> Say:
 
 @pytest.fixture(scope="module")
 def mesh(tmp_path_factory: pytest.TempPathFactory, words: Path) -> Iterator[LocalMesh]:
-    """The first peer is a custodian without agents; the others have the same one."""
+    """The first peer is a leader without agents; the others have the same one."""
     with local_mesh(tmp_path_factory.mktemp("m"), 3, [f"{PRICED}@peer-2,peer-3"]) as made:
         yield made
 

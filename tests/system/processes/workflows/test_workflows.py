@@ -61,7 +61,7 @@ def test_a_workflow_goes_on_where_it_was(
         )
         peer = holder(path)
         lose(press, peer)
-        press.up()  # should that have been the custodian
+        press.up()  # should that have been the leader
         gate.touch()
     with press.client("peer-1") as client:
         assert until_done(client, task.id)["result"] == [2 * index for index in range(2 * COUNT)]

@@ -58,7 +58,7 @@ def test_tasks_of_a_peer_that_is_killed_are_finished_by_another(seed: int) -> No
     assert len(accepted.tasks) == 20
     assert min(accepted.tasks.values()) >= 2
     before = {task: view for task in accepted.tasks for _, view in views(world, task)}
-    assert {view.custodian for view in before.values()} == {first.peer}
+    assert {view.leader for view in before.values()} == {first.peer}
     first.stop()
     world.run(15 * SECOND_NS)
     for task in accepted.tasks:
@@ -66,7 +66,7 @@ def test_tasks_of_a_peer_that_is_killed_are_finished_by_another(seed: int) -> No
         assert view.state == "done", f"{name}: {view}"
         survived = [each for each in view.history if each.peer != first.peer]
         assert [each.status for each in survived] == ["ok"]
-        assert view.custodian == world.peers[int(name[-1]) - 1].peer
+        assert view.leader == world.peers[int(name[-1]) - 1].peer
     first.start()
     world.run(10 * SECOND_NS)
     assert [view.state for task in accepted.tasks for _, view in views(world, task)] == [

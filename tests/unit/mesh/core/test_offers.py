@@ -26,8 +26,8 @@ def offer(peer: Peer, number: int = 5, units: int = 2) -> OfferPosted:
     return OfferPosted(peer.peer, TAG, "echo", "1", ("gpu",), number, units, (b"\1" * 32,))
 
 
-def claim(custodian: Peer, claimer: Peer, places: int = 1) -> PlacesClaimed:
-    return PlacesClaimed(custodian.peer, TAG, claimer.peer, 5, places, 70)
+def claim(leader: Peer, claimer: Peer, places: int = 1) -> PlacesClaimed:
+    return PlacesClaimed(leader.peer, TAG, claimer.peer, 5, places, 70)
 
 
 def write(boards: Boards, peer: Peer, command: WriteBoard) -> None:
@@ -51,7 +51,7 @@ def test_a_mark_that_somebody_else_wrote_counts_as_none() -> None:
     write(boards, b, claim_written(claim(a, c)))
     assert seen(a) == seen(c) == []
     write(boards, a, offer_written(offer(a)))
-    assert len(seen(c)) == 1, "its custodian has left it again"
+    assert len(seen(c)) == 1, "its leader has left it again"
 
 
 @pytest.mark.parametrize(

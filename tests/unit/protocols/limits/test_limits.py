@@ -83,7 +83,7 @@ def test_handlers_for_whose_wait_there_is_no_room_ask_again(mesh, monkeypatch, m
     assert [each.result() for each in handles] == [None] * 4
 
 
-def test_a_custodian_keeps_no_more_reservations_of_an_attempt_than_it_may(mesh, monkeypatch):
+def test_a_leader_keeps_no_more_reservations_of_an_attempt_than_it_may(mesh, monkeypatch):
     monkeypatch.setattr(budgets, "HOLDS_LIMIT", 2)
     mesh.client.options(budget={"tokens": 100}).call(hold, count=3)
     assert [round(line.at) for line in mesh.logs] == [0, 0, 2]

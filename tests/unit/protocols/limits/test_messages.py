@@ -41,9 +41,9 @@ class MeshWithBounds(Mesh):
         return Handler(self, self["a"], task)
 
     def say(self, handler, number, body):
-        handler.custodian = self.leader()
+        handler.leader = self.leader()
         step = Step("-", SPEND if isinstance(body, Report) else LIMIT, "name", raw(body))
-        handler.custodian.receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
+        handler.leader.receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
         self.run(20 * MILLISECOND_NS)
 
 

@@ -64,7 +64,7 @@ def test_a_running_attempt_is_adopted_and_does_not_run_again(fail_over):
     made.run(21 * SECOND_NS)
     assert made["c"].settled[task].value == raw(7), "the peer that submitted it follows it"
     view = made.view(task)
-    assert (view.state, view.attempts, view.custodian) == ("done", 1, made.leader().id)
+    assert (view.state, view.attempts, view.leader) == ("done", 1, made.leader().id)
     assert made.starts(task) == 1
 
 
@@ -72,7 +72,7 @@ def test_the_new_leader_knows_the_progress_of_an_adopted_attempt(fail_over):
     made = founded(hanging)
     (task,) = made.submit("c", spec())
     worker, job = made.running(task)
-    worker.command(commands.JobProgress(job.custodian, task, job.attempt, 500_000, "half"))
+    worker.command(commands.JobProgress(job.leader, task, job.attempt, 500_000, "half"))
     fail_over(made)
     made.run(SECOND_NS)
     assert made.view(task).progress == "half"

@@ -59,7 +59,7 @@ class History:
                     self.accepted[task] = expected
             case events.TasksSettled(settled) | events.ChildrenSettled(settled):
                 for end in settled:
-                    if end.error_kind == LEFT and event.custodian != CLIENTS:
+                    if end.error_kind == LEFT and event.leader != CLIENTS:
                         continue  # This only ends the wait of an attempt that has ended.
                     _, known = self.ends.setdefault(end.task, (self.made.now, end))
                     assert (end.state, end.value) == (known.state, known.value), (known, end)

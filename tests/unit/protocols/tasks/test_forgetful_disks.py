@@ -1,4 +1,4 @@
-"""A custodian whose disk lost its last moments, or is an older copy: nobody is wronged for it."""
+"""A leader whose disk lost its last moments, or is an older copy: nobody is wronged for it."""
 
 import copy
 
@@ -17,7 +17,7 @@ def mesh() -> Mesh:
 
 
 @in_both_stores
-def test_a_worker_is_not_blamed_for_an_attempt_that_its_custodian_forgot() -> None:
+def test_a_worker_is_not_blamed_for_an_attempt_that_its_leader_forgot() -> None:
     made = mesh()
     made["b"].run = hanging
     made.auction_is_open = False
@@ -37,7 +37,7 @@ def test_a_worker_is_not_blamed_for_an_attempt_that_its_custodian_forgot() -> No
     assert not made.blamed
 
 
-def test_a_worker_is_not_blamed_where_a_key_came_again_to_a_custodian_that_forgot_it() -> None:
+def test_a_worker_is_not_blamed_where_a_key_came_again_to_a_leader_that_forgot_it() -> None:
     made = mesh()
     made["b"].run = hanging
     (task,) = made["a"].submit(spec(key="k"))

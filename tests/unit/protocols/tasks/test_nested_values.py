@@ -42,7 +42,7 @@ def test_an_input_at_the_limit_makes_the_whole_way() -> None:
     assert made.blamed == []
 
 
-def test_an_input_of_a_custodian_that_did_not_check_it_reaches_no_agent() -> None:
+def test_an_input_of_a_leader_that_did_not_check_it_reaches_no_agent() -> None:
     made = one_worker()
     job = Job("t", 1, 1, nested(DEPTH_LIMIT + 1), 0, 0, 0, "")
     made["b"].receive(made["a"], Assign("", "echo", "1", (job,)))
@@ -68,7 +68,7 @@ def test_an_output_that_nests_too_deep_is_rejected_by_its_workers_peer() -> None
     assert [outcome.status for results in sent for outcome in results.outcomes] == ["rejected"]
 
 
-def test_an_output_that_nests_too_deep_is_rejected_by_the_custodian_too() -> None:
+def test_an_output_that_nests_too_deep_is_rejected_by_the_leader_too() -> None:
     made = one_worker()
     made["b"].run = echo(10**12)
     (task,) = made["a"].submit(spec())

@@ -1,4 +1,4 @@
-"""What a custodian has after a restart, and what is asked of it."""
+"""What a leader has after a restart, and what is asked of it."""
 
 import msgspec
 import pytest
@@ -56,7 +56,7 @@ def test_an_attempt_that_was_out_keeps_its_standing_and_is_not_run_again() -> No
 
 
 @in_both_stores
-def test_a_result_that_came_while_the_custodian_was_down_is_not_lost() -> None:
+def test_a_result_that_came_while_the_leader_was_down_is_not_lost() -> None:
     made = mesh()
     made["b"].run = echo(50 * MILLISECOND_NS)
     (task,) = made["a"].submit(spec())
@@ -84,7 +84,7 @@ def test_an_attempt_of_which_nobody_speaks_after_a_restart_runs_again() -> None:
     assert 3 * SECOND_NS <= made.now - begin <= 5 * SECOND_NS
 
 
-def test_what_ran_at_the_custodian_itself_runs_again_at_once() -> None:
+def test_what_ran_at_the_leader_itself_runs_again_at_once() -> None:
     made = Mesh("a")
     made.start("a", (skill(), 2))
     made["a"].run = hanging
@@ -166,7 +166,7 @@ def test_what_runs_after_a_restart_has_the_state_of_its_trace(is_compacted: bool
 
 
 @in_local_store
-def test_a_snapshot_of_a_restored_custodian_is_the_same_again() -> None:
+def test_a_snapshot_of_a_restored_leader_is_the_same_again() -> None:
     made = mesh()
     made.auction_is_open = False
     made["a"].submit(*[spec(value=i) for i in range(600)])

@@ -1,4 +1,4 @@
-"""A custodian that is restarted at any moment has the runs that it had: from its journal, cut
+"""A leader that is restarted at any moment has the runs that it had: from its journal, cut
 after each record, from a snapshot, and from the rows of its partition."""
 
 import copy
@@ -25,7 +25,7 @@ from tests.support.tasks.stores import in_local_store
 
 
 def durable(machine: Tasks) -> dict[str, object]:
-    """What a custodian must not lose of its tasks."""
+    """What a leader must not lose of its tasks."""
     found: dict[str, object] = {}
     for task in machine._leader.store.tasks.values():  # noqa: SLF001
         steps = task.steps
@@ -59,7 +59,7 @@ class Life:
         for name in ("b", "c"):
             made.start(name, (skill(), 40), (workflow(), 40), run=hanging)
         made.run(10 * MILLISECOND_NS)
-        self.custodian = made["a"]
+        self.leader = made["a"]
         self.states: list[tuple[int, Now, dict[str, object]]] = []
         self.number = 0
 
@@ -67,17 +67,17 @@ class Life:
         for _ in range(steps):
             self.draw()
             self.made.run(self.rng.choice((0, 1, 5, 40)) * MILLISECOND_NS)
-            state = durable(self.custodian.tasks)
-            self.states.append((len(self.custodian.records), self.made.clock(), state))
+            state = durable(self.leader.tasks)
+            self.states.append((len(self.leader.records), self.made.clock(), state))
 
     def key(self) -> str:
         """Return one of a few callers' keys. Only a partition accepts those."""
         return f"k{self.rng.randrange(3)}" if self.made.founders else ""
 
     def running(self) -> list[Handler]:
-        tasks = self.custodian.tasks._leader.store.tasks.values()  # noqa: SLF001
+        tasks = self.leader.tasks._leader.store.tasks.values()  # noqa: SLF001
         return [
-            Handler(self.made, self.custodian, task.id) for task in tasks if task.state == "running"
+            Handler(self.made, self.leader, task.id) for task in tasks if task.state == "running"
         ]
 
     def draw(self) -> None:
@@ -87,10 +87,10 @@ class Life:
         if not handlers or rng.random() < 0.1:
             name = rng.choice(("echo", "flow"))
             key = self.key() if name == "echo" and rng.random() < 0.3 else ""
-            self.custodian.submit(spec(name, 1, key=key, retries=2))
+            self.leader.submit(spec(name, 1, key=key, retries=2))
             return
         handler = rng.choice(handlers)
-        view = self.custodian.view(handler.task)
+        view = self.leader.view(handler.task)
         is_workflow = view.skill == "flow"
         what = rng.random()
         if what < 0.5:
@@ -98,17 +98,17 @@ class Life:
         elif what < 0.85:
             self.end(handler, is_workflow)
         elif what < 0.9:
-            self.custodian.command(commands.CancelTasks(1, handler.task))
+            self.leader.command(commands.CancelTasks(1, handler.task))
         elif what < 0.95:
-            self.custodian.command(commands.RedriveTasks(1))
+            self.leader.command(commands.RedriveTasks(1))
         else:
-            machine = self.custodian.tasks
+            machine = self.leader.tasks
             open_steps = machine._leader.open_steps  # noqa: SLF001
             open_steps.mail(
                 handler.task, f"m{rng.randrange(9)}", "news", raw(rng.random()),
                 now=self.made.clock(),
             )  # fmt: skip
-            self.made.absorb(self.custodian, machine.wake(self.made.clock()))
+            self.made.absorb(self.leader, machine.wake(self.made.clock()))
 
     def keep(self, handler: Handler) -> None:
         rng = self.rng
@@ -136,20 +136,20 @@ class Life:
             status = "ok"
         value: object = 7
         if status == AWAY:
-            store = self.custodian.tasks._leader.store  # noqa: SLF001
+            store = self.leader.tasks._leader.store  # noqa: SLF001
             steps = store.tasks[handler.task].steps
             value = [
                 *(steps.open if steps is not None else ()),
                 *(steps.ended[:1] if steps and self.rng.random() < 0.2 else ()),
             ]
         attempt = handler.attempt
-        key = (self.custodian.id, handler.task, attempt.attempt)
+        key = (self.leader.id, handler.task, attempt.attempt)
         outcome = Outcome(handler.task, attempt.attempt, status, raw(value), 10, "Oops", "it broke")
         handler.peer.end(key, outcome)
 
 
 def restored(life: Life, records: list[bytes], now: Now) -> Tasks:
-    machine = life.made.machine_of(life.custodian)
+    machine = life.made.machine_of(life.leader)
     machine.restore([RECORD_DECODER.decode(record) for record in records], now)
     machine.check()
     return machine
@@ -158,10 +158,10 @@ def restored(life: Life, records: list[bytes], now: Now) -> Tasks:
 @pytest.mark.parametrize("seed", range(15))
 @pytest.mark.sweep(3)
 @in_local_store
-def test_a_custodian_that_is_restarted_at_any_moment_has_the_runs_that_it_had(seed: int) -> None:
+def test_a_leader_that_is_restarted_at_any_moment_has_the_runs_that_it_had(seed: int) -> None:
     life = Life(seed)
     life.live(60)
-    records = life.custodian.records
+    records = life.leader.records
     for count, now, state in life.states:
         machine = restored(life, records[:count], now)
         snapshot = [msgspec.msgpack.encode(record) for record in machine.snapshot()]
@@ -181,8 +181,8 @@ def test_a_leader_that_loses_power_at_any_moment_has_the_runs_that_it_had(seed: 
     for moment in range(60):
         life.live(1)
         twin = Mesh("a")
-        twin.now, twin["a"].boot = life.made.now, life.custodian.boot
-        twin["a"].records = list(life.custodian.records)
-        twin["a"].store = copy.deepcopy(life.custodian.store)
+        twin.now, twin["a"].boot = life.made.now, life.leader.boot
+        twin["a"].records = list(life.leader.records)
+        twin["a"].store = copy.deepcopy(life.leader.store)
         twin["a"].store.lose_power()
-        assert durable(twin.start("a").tasks) == durable(life.custodian.tasks), moment
+        assert durable(twin.start("a").tasks) == durable(life.leader.tasks), moment

@@ -27,7 +27,7 @@ FIRST, SECOND = BEGIN_MS * 2048, (BEGIN_MS + 600) * 2048
 
 
 class Bank:
-    """Three peers that run, of which the first is a custodian; what happens there, by hand."""
+    """Three peers that run, of which the first is a leader; what happens there, by hand."""
 
     def __init__(self, *, is_timely: bool = True) -> None:
         self.world = World(1, 3)

@@ -1,4 +1,4 @@
-"""Handlers of workflows, run again and again on what their custodian kept."""
+"""Handlers of workflows, run again and again on what their leader kept."""
 
 import dataclasses
 import functools
@@ -160,7 +160,7 @@ async def test_changed_code_is_told_with_both_steps_and_takes_no_other_value() -
     assert await custody.value() == 1
 
 
-async def test_a_custodian_that_finds_another_step_ends_the_workflow() -> None:
+async def test_a_leader_that_finds_another_step_ends_the_workflow() -> None:
     async def asks(ctx: Context) -> Any:
         try:
             return await ctx.now()
@@ -481,7 +481,7 @@ def test_a_workflow_says_so_in_its_schema() -> None:
     assert (declared.slots, declared.timeout_ms) == (16, 0)
 
 
-def test_bodies_are_laid_out_as_the_custodian_reads_them() -> None:
+def test_bodies_are_laid_out_as_the_leader_reads_them() -> None:
     noted = Noted("failed", raw(None), "ValueError", "no")
     assert msgspec.msgpack.decode(noted.body(), type=messages.Noted).error_kind == "ValueError"
     asked = Question("Well?", ("yes",), b"{}", raw([1]), "editor", 5, (raw("yes"),))

@@ -91,7 +91,7 @@ def test_a_socket_that_somebody_removed_does_not_disturb_the_end(tmp_path: Path)
 @pytest.mark.parametrize("elapsed_us", [-1, 2**63 - 1])
 def test_whatever_time_a_worker_claims_its_outcome_fits_the_wire(elapsed_us: int) -> None:
     run = RunJob(
-        custodian=bytes(32), task="t", term=1, attempt=1, skill="s", version="1",
+        leader=bytes(32), task="t", term=1, attempt=1, skill="s", version="1",
         input=NIL, timeout_ms=0, deadline_ms=0, depth=0, traceparent="", parent="",
         space="default", principal="",
     )  # fmt: skip

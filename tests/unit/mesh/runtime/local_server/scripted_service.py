@@ -67,6 +67,6 @@ def view(task: str) -> events.TaskView:
          "traceparent", "error_kind", "error_message"), "",
     )  # fmt: skip
     return events.TaskView(
-        task, **fields, custodian=BOSS, accepted_wall_ns=0, settled_wall_ns=0, value=NIL,
+        task, **fields, leader=BOSS, accepted_wall_ns=0, settled_wall_ns=0, value=NIL,
         attempts=0, incomplete=False, producer=b"", history=(),
     )  # fmt: skip

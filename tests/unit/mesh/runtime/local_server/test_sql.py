@@ -46,7 +46,7 @@ def database(tmp_path: Path) -> Iterator[SideDatabase]:
 
 
 def life_of(task: str, peer: str, time: float, *, ok: bool = True) -> list[dict[str, Any]]:
-    """The custodian's events of a task with one attempt."""
+    """The leader's events of a task with one attempt."""
     state = "done" if ok else "failed"
     settled = {"task": task, "state": state, "attempts": 1, "bytes": 3, "elapsed_us": 1500}
     failed = {

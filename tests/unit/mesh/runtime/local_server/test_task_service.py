@@ -65,7 +65,7 @@ def test_places_are_one_per_input() -> None:
     assert [answer.kind for answer in made.heard] == ["InvalidSubmission"]
 
 
-def test_children_of_two_custodians_are_told_apart() -> None:
+def test_children_of_two_leaders_are_told_apart() -> None:
     made = Service()
     number = made.wants(submission(parent="p")).request
     made.tasks.notify(events.ChildrenAccepted(number, ("k",), BOSS))
@@ -186,24 +186,24 @@ def test_a_cancellation_that_no_leader_answers_is_unavailable() -> None:
     assert [told.kind for told in made.heard] == ["Unavailable"]
 
 
-@pytest.mark.parametrize("custodian", [b"", BOSS])
+@pytest.mark.parametrize("leader", [b"", BOSS])
 def test_a_slow_reader_hears_of_further_ends_when_it_has_caught_up(
-    monkeypatch: pytest.MonkeyPatch, custodian: bytes
+    monkeypatch: pytest.MonkeyPatch, leader: bytes
 ) -> None:
     monkeypatch.setattr(tasks, "UNREAD_BYTES", 10)
     made = Service()
     number = made.wants(submission(2)).request
-    made.tasks.notify(events.ChildrenAccepted(number, ("x", "y"), custodian))
+    made.tasks.notify(events.ChildrenAccepted(number, ("x", "y"), leader))
     made.link.unsent = 9
     end = settled("y", encode_value("long enough"))
-    made.tasks.notify(events.ChildrenSettled((end,), custodian))
+    made.tasks.notify(events.ChildrenSettled((end,), leader))
     assert len(made.heard) == 1
     made.link.unsent = 0
     made.tasks.tell_more(made.link)  # type: ignore[arg-type]
     again = made.given[-1]
     assert again.tasks == ("y",)
-    assert isinstance(again, commands.AwaitTasks if custodian else commands.AttachTasks)
-    made.tasks.notify(events.ChildrenSettled((end,), custodian))
+    assert isinstance(again, commands.AwaitTasks if leader else commands.AttachTasks)
+    made.tasks.notify(events.ChildrenSettled((end,), leader))
     assert [told.tasks[0].task for told in made.heard[1:]] == ["y"]
 
 

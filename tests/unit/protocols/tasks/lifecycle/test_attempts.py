@@ -367,7 +367,7 @@ def test_a_worker_stops_an_attempt_at_its_timeout() -> None:
     assert 300 * MILLISECOND_NS <= made.now - begin < 400 * MILLISECOND_NS
 
 
-def test_a_worker_that_beats_and_never_ends_meets_the_custodians_own_timeout() -> None:
+def test_a_worker_that_beats_and_never_ends_meets_the_leaders_own_timeout() -> None:
     made = mesh("b", "c")
     made["b"].run = hanging
     made.drop = lambda sender, to, message: isinstance(message, Results) and sender.name == "b"

@@ -29,10 +29,10 @@ class Nested:
         return None
 
     def call(self, peer: Peer, job: events.RunJob) -> None:
-        if (job.custodian, job.task, job.attempt) not in peer.running:
+        if (job.leader, job.task, job.attempt) not in peer.running:
             return
         request = peer.call(job, *[spec()] * self.width)
-        peer.command(commands.JobParked(job.custodian, job.task, job.attempt, True))
+        peer.command(commands.JobParked(job.leader, job.task, job.attempt, True))
         self.poll(peer, job, request, peer.machine)
 
     def poll(self, peer: Peer, job: events.RunJob, request: int, machine: object) -> None:
@@ -42,11 +42,11 @@ class Nested:
         if not ids or not all(task in peer.settled for task in ids):
             self.made.after(MILLISECOND_NS, lambda: self.poll(peer, job, request, machine))
             return
-        peer.command(commands.JobParked(job.custodian, job.task, job.attempt, False))
+        peer.command(commands.JobParked(job.leader, job.task, job.attempt, False))
         self.finish(peer, job, ids, machine)
 
     def finish(self, peer: Peer, job: events.RunJob, ids: list[str], machine: object) -> None:
-        key = (job.custodian, job.task, job.attempt)
+        key = (job.leader, job.task, job.attempt)
         if peer.machine is not machine or key not in peer.running:
             return
         if key not in peer.resumed:
@@ -250,7 +250,7 @@ def test_what_a_handler_calls_while_it_is_being_stopped_is_refused(timeout_ms: i
     assert not made["a"].running
 
 
-def test_a_task_of_another_custodian_is_cancelled_by_asking_all() -> None:
+def test_a_task_of_another_leader_is_cancelled_by_asking_all() -> None:
     made = Mesh("a", "b", "c")
     for name in "abc":
         made.start(name, (skill(), 1), run=hanging)

@@ -151,7 +151,7 @@ def test_a_peer_that_left_or_fell_silent_convicts_nobody(reason: str) -> None:
 
 
 @in_both_stores
-def test_suspicions_outlive_the_custodians_restart() -> None:
+def test_suspicions_outlive_the_leaders_restart() -> None:
     made = mesh("b", "c", "d", "e")
     (task,) = made["a"].submit(spec())
     made.run(SECOND_NS)

@@ -172,7 +172,7 @@ HOUR_MS = 3_600_000
 def in_four_places(peer, job):
     """Agents that run four jobs at once. A job's input is how many milliseconds it takes."""
     now = peer.mesh.now
-    key = (job.custodian, job.task, job.attempt)
+    key = (job.leader, job.task, job.attempt)
     lasts = msgspec.msgpack.decode(job.input) * MILLISECOND_NS
     ends = sorted(peer.ends[other] for other in peer.running if other != key)
     begins = max(now, ends[-PLACES]) if len(ends) >= PLACES else now

@@ -121,7 +121,7 @@ def test_no_word_to_stop_is_longer_than_its_receiver_takes() -> None:
     assert tuple(key for stop in decoded for key in stop.jobs) == held
 
 
-def test_a_custodian_that_was_stopped_itself_hears_first_who_spoke_meanwhile() -> None:
+def test_a_leader_that_was_stopped_itself_hears_first_who_spoke_meanwhile() -> None:
     made = Mesh("a", "b", "c")
     made.start("a")
     made.start("b", (skill(), 1), run=echo(20 * SECOND_NS))

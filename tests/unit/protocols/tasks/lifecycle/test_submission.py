@@ -1,4 +1,4 @@
-"""What a custodian accepts, under which id, and what it says no to."""
+"""What a leader accepts, under which id, and what it says no to."""
 
 import msgspec
 import pytest
@@ -162,7 +162,7 @@ def test_what_is_no_json_is_an_invalid_input() -> None:
     assert refusal(made, odd).kind == "InvalidInput"
 
 
-def test_beyond_the_pending_tasks_a_custodian_is_busy_and_says_when_to_try_again() -> None:
+def test_beyond_the_pending_tasks_a_leader_is_busy_and_says_when_to_try_again() -> None:
     made = mesh(pending_tasks=3)
     made.auction_is_open = False
     made["a"].submit(spec(), spec(), spec())
@@ -174,7 +174,7 @@ def test_beyond_the_pending_tasks_a_custodian_is_busy_and_says_when_to_try_again
     assert made["a"].submit(spec())
 
 
-def test_beyond_the_pending_bytes_a_custodian_is_busy() -> None:
+def test_beyond_the_pending_bytes_a_leader_is_busy() -> None:
     made = mesh(pending_bytes=100)
     made.auction_is_open = False
     made["a"].submit(spec(value=b"x" * 60))

@@ -245,7 +245,7 @@ def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(mo
     made.lead("b")
     made.run_until(lambda: not made["c"].tasks.importing)
     view = made.view(task)
-    assert (view.custodian, view.value) == (made["b"].id, raw("x" * 5000))
+    assert (view.leader, view.value) == (made["b"].id, raw("x" * 5000))
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def test_a_stale_leader_does_not_delete_a_task_of_a_partition_that_it_takes_over
     del made._deliver_to_partitions  # noqa: SLF001
     made.run(2 * SECOND_NS)
     view = made.view(task)
-    assert (view.partition, view.custodian, view.state) == (1, made["a"].id, "running")
+    assert (view.partition, view.leader, view.state) == (1, made["a"].id, "running")
 
 
 def test_of_a_task_that_two_partitions_really_have_one_is_kept():

@@ -73,7 +73,7 @@ def test_whoever_submits_the_same_key_meanwhile_is_told_the_new_end() -> None:
     assert len(made["b"].started) == 3
 
 
-def test_only_dead_letters_of_this_custodian_are_redriven() -> None:
+def test_only_dead_letters_of_this_leader_are_redriven() -> None:
     made = mesh()
     made["b"].run = echo()
     (task,) = made["a"].submit(spec())

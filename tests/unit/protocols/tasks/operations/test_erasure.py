@@ -250,7 +250,7 @@ def test_no_peer_hands_out_an_erased_result_from_its_cache():
         return made.view(task)
 
     first, second = call("a"), call("b")
-    assert (second.is_cached, second.custodian != first.custodian) == (True, True)
+    assert (second.is_cached, second.leader != first.leader) == (True, True)
     erase(made, first.task)
     made.run(SECOND_NS)
     assert not call("b").is_cached

@@ -42,7 +42,7 @@ from tests.support.tasks.stores import in_both_stores
 
 def id_at(handler: Handler, place: str = "1") -> str:
     """The id of a question of a task, also once it has ended."""
-    opened = handler.custodian.seen(events.QuestionOpened)
+    opened = handler.leader.seen(events.QuestionOpened)
     return [each.id for each in opened if (each.task, each.place) == (handler.task, place)][-1]
 
 
@@ -59,13 +59,13 @@ def test_every_peer_shows_what_a_task_asks() -> None:
     assert len(view.id) == 10
 
 
-def test_questions_of_several_custodians_are_one_list_the_oldest_first() -> None:
+def test_questions_of_several_leaders_are_one_list_the_oldest_first() -> None:
     made = founded(hanging, partitions=2)
     made.lead_one_each("ab")
     for name, text in (("a", "first"), ("b", "second")):
         (task,) = made[name].submit(commands.TaskSpec("flow", raw(1)))
         Attempt(made, task).begin(ask("1", text))
-        assert made.view(task).custodian == made[name].id
+        assert made.view(task).leader == made[name].id
     found = listed(made, "c")
     assert [view.question.text for view in found.questions] == ["first", "second"]
     assert (found.left, found.silent) == (0, ())
@@ -320,7 +320,7 @@ def test_a_question_in_the_local_store_of_a_lost_peer_is_told_as_such() -> None:
     assert refused.message.endswith(": w did not answer")
 
 
-def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:
+def test_a_leader_that_does_not_answer_is_told_as_such() -> None:
     made, handler = asked()
     made.crash("a", is_noticed=False)
     refused = answered(made, "yes", "b", question=id_at(handler))
@@ -339,7 +339,7 @@ def test_a_refusal_waits_for_silent_members_no_longer_than_a_lookup() -> None:
     assert made.now - begun <= made.parameters.lookup_ns
 
 
-def test_a_custodian_that_dies_with_an_answer_leaves_it_open_whether_it_counts() -> None:
+def test_a_leader_that_dies_with_an_answer_leaves_it_open_whether_it_counts() -> None:
     made, handler = asked()
     made.drop = lambda sender, to, message: isinstance(message, GivenTaken)
     refused = answered(made, "yes", "b")

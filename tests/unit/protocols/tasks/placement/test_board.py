@@ -65,7 +65,7 @@ def producers(made: Mesh) -> Counter[bytes]:
 
 
 def claim(made: Mesh, who: str, places: int = 1, load_ms: int = 0) -> None:
-    """A mark at the custodian, whatever its claimer has."""
+    """A mark at the leader, whatever its claimer has."""
     post = posts(made)[-1]
     seen = commands.ClaimSeen(peer_id("a"), post.tag, peer_id(who), post.number, places, load_ms)
     made["a"].command(seen)
@@ -207,7 +207,7 @@ def test_offers_and_claims_that_are_lost_lose_no_task() -> None:
 
 
 @in_both_stores
-def test_a_custodian_that_starts_again_offers_what_it_had() -> None:
+def test_a_leader_that_starts_again_offers_what_it_had() -> None:
     made = mesh("b", "c")
     for name in "bc":
         made[name].run = echo(100 * MILLISECOND_NS)

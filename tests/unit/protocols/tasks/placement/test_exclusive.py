@@ -129,7 +129,7 @@ def test_a_lease_granted_after_its_task_ended_is_given_back() -> None:
     assert made.ledger.lease("tasks/k") is None
 
 
-def test_a_long_attempt_keeps_its_lease_while_its_custodian_renews_it() -> None:
+def test_a_long_attempt_keeps_its_lease_while_its_leader_renews_it() -> None:
     made = mesh()
     for name in ("b", "c"):
         made[name].run = echo(5 * LEASE_NS)
@@ -294,7 +294,7 @@ def test_attempts_end_when_their_lease_cannot_be_renewed() -> None:
 
 
 @in_both_stores
-def test_a_restarted_custodian_keeps_the_attempt_and_its_lease() -> None:
+def test_a_restarted_leader_keeps_the_attempt_and_its_lease() -> None:
     made = mesh()
     made["b"].run = made["c"].run = echo(12 * SECOND_NS)
     made["a"].submit(spec(exclusive="k"))
@@ -307,7 +307,7 @@ def test_a_restarted_custodian_keeps_the_attempt_and_its_lease() -> None:
 
 
 @in_both_stores
-def test_a_custodian_that_was_away_for_too_long_has_it_run_anew() -> None:
+def test_a_leader_that_was_away_for_too_long_has_it_run_anew() -> None:
     made = mesh()
     made["b"].run = made["c"].run = echo(12 * SECOND_NS)
     made["a"].submit(spec(exclusive="k"))

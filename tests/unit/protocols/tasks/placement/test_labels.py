@@ -11,7 +11,7 @@ from tests.support.tasks.mesh import Mesh, Peer, peer_id, skill, spec
 
 
 def mesh(b: tuple[str, ...], c: tuple[str, ...], requires: tuple[str, ...] = ()) -> Mesh:
-    """One custodian, and two peers with a skill and these labels."""
+    """One leader, and two peers with a skill and these labels."""
     made = Mesh("a", "b", "c")
     hosted = skill(requires=requires)
     for name, labels in (("b", b), ("c", c)):

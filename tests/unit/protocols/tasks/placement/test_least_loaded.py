@@ -74,7 +74,7 @@ def test_of_two_peers_the_one_with_less_to_do_takes_the_task() -> None:
 
 
 def timed_town() -> Mesh:
-    """At b and c a task lasts a second, and the custodian knows it."""
+    """At b and c a task lasts a second, and the leader knows it."""
     made = mesh("b", "c")
     for name in "bc":
         made[name].run = echo(SECOND_NS)

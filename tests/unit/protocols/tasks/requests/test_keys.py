@@ -82,7 +82,7 @@ def test_a_batch_over_several_leaders_is_answered_once_with_all_ids_in_order():
     assert [made["b"].settled[task].value for task in keyed] == [raw(key) for key in keys]
     assert made["b"].settled[other].value == raw("no key")
     views = [made.view(task) for task in keyed[:3]]
-    assert [(view.partition, view.custodian) for view in views] == [
+    assert [(view.partition, view.leader) for view in views] == [
         (number, made[name].id) for number, name in enumerate("abc")
     ]
 

@@ -25,7 +25,7 @@ def test_a_lookup_asks_only_the_leader_of_the_tasks_partition():
     (task,) = made.submit("a", spec(key=made.key_in(1)))
     made.sent.clear()
     view = made.look_up("w", task).view
-    assert (view.task, view.partition, view.custodian) == (task, 1, made["b"].id)
+    assert (view.task, view.partition, view.leader) == (task, 1, made["b"].id)
     assert [to for _, to, message in made.sent if isinstance(message, FindTask)] == ["b"]
 
 
@@ -44,7 +44,7 @@ def test_a_task_is_found_listed_and_cancelled_at_any_peer_after_a_failover():
     made.crash("a")
     for peer in made.up():
         view = made.look_up(peer.name, task).view
-        assert (view.custodian, view.copies >= 2) == (made.leader().id, True)
+        assert (view.leader, view.copies >= 2) == (made.leader().id, True)
         told = made.listed(peer.name)
         assert ([view.task for view in told.views], told.unavailable) == ([task], ())
     assert made.cancel("w", task, user="ann").state == "cancelled"

@@ -28,7 +28,7 @@ def test_any_peer_lists_the_tasks_of_all_the_newest_first() -> None:
     for name in "abc":
         told = listed(made, name)
         assert [view.task for view in told.views] == ids[::-1]
-        assert [view.custodian for view in told.views] == [peer_id(each) for each in "cba"]
+        assert [view.leader for view in told.views] == [peer_id(each) for each in "cba"]
         assert not told.silent
         assert {bytes(view.value) for view in told.views} == {b"\xc0"}
     assert [view.task for view in listed(made, "b", limit=2).views] == ids[:0:-1]

@@ -13,10 +13,10 @@ from tests.support.tasks.mesh import Mesh, echo, first, hanging, peer_id, raw, s
 
 BOSS = peer_id("a")
 
-# The custodian.
+# The leader.
 
 
-def custodian(run=hanging):
+def leader(run=hanging):
     made = Mesh("a", "b")
     made.start("a", (skill(), 9), run=run)
     made.start("b")
@@ -33,7 +33,7 @@ def told(made):
 
 
 def test_a_peer_that_follows_a_task_is_told_its_end_once():
-    made = custodian(echo(50 * MILLISECOND_NS))
+    made = leader(echo(50 * MILLISECOND_NS))
     (task,) = made["a"].submit(spec(value=7))
     for _ in range(2):
         made["a"].receive(made["b"], FollowTasks((task, "unheard-of"), partition=0))
@@ -44,7 +44,7 @@ def test_a_peer_that_follows_a_task_is_told_its_end_once():
 
 
 def test_whoever_asks_after_the_end_is_told_it_at_once():
-    made = custodian(echo())
+    made = leader(echo())
     (task,) = made["a"].submit(spec(value=7))
     made.settle()
     made["a"].receive(made["b"], FollowTasks((task,)))
@@ -52,7 +52,7 @@ def test_whoever_asks_after_the_end_is_told_it_at_once():
 
 
 def test_a_call_that_repeats_the_key_of_an_ended_task_gets_its_result_without_asking():
-    made = custodian(echo())
+    made = leader(echo())
     (task,) = made["a"].submit(spec(value=7, key="order"))
     made.settle()
     made.drop = lambda sender, to, message: isinstance(message, FollowTasks)
@@ -63,7 +63,7 @@ def test_a_call_that_repeats_the_key_of_an_ended_task_gets_its_result_without_as
 
 
 def test_an_end_without_a_value_travels_too():
-    made = custodian()
+    made = leader()
     (task,) = made["a"].submit(spec())
     made["a"].receive(made["b"], FollowTasks((task,)))
     made["a"].request(commands.CancelTasks(1, task))
@@ -72,7 +72,7 @@ def test_an_end_without_a_value_travels_too():
 
 def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypatch):
     monkeypatch.setattr(result_watchers, "ANSWER_BYTES", 100)
-    made = custodian(echo())
+    made = leader(echo())
     tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
     made.settle()
     made["a"].receive(made["b"], FollowTasks(tuple(tasks)))
@@ -81,7 +81,7 @@ def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypa
 
 def test_beyond_the_limit_a_follower_finds_out_by_asking(monkeypatch):
     monkeypatch.setattr(result_watchers, "FOLLOWERS_LIMIT", 1)
-    made = custodian(echo(50 * MILLISECOND_NS))
+    made = leader(echo(50 * MILLISECOND_NS))
     tasks = made.submit("a", spec(), spec(), is_detached=True)
     made["a"].receive(made["b"], FollowTasks(tuple(tasks)))
     made.run()
@@ -105,7 +105,7 @@ def test_a_handler_cancels_its_child_wherever_that_is_kept():
     told = {event.request: event.state for event in made["w"].seen(CancelAnswered)}
     assert told == {3: "cancelled", 4: ""}
     (settled,) = made["w"].seen(ChildrenSettled)
-    assert (settled.custodian, settled.settled[0].state) == (BOSS, "cancelled")
+    assert (settled.leader, settled.settled[0].state) == (BOSS, "cancelled")
     assert [key[1] for key in made["w"].running] == [parent]
 
 
@@ -114,7 +114,7 @@ def test_a_handler_cancels_its_child_wherever_that_is_kept():
 
 def awaiting(count=1, run=hanging):
     """Return a mesh in which `b` awaits tasks of `a`, and their ids."""
-    made = custodian(run)
+    made = leader(run)
     tasks = made["a"].submit(*[spec(value="x" * 60)] * count)
     made["b"].request(commands.AttachTasks(99, tuple(tasks)))
     made.run(5 * MILLISECOND_NS)
@@ -128,7 +128,7 @@ def asked(made):
     ]
 
 
-def test_a_custodian_is_asked_now_and_then_for_what_has_not_ended():
+def test_a_leader_is_asked_now_and_then_for_what_has_not_ended():
     made, (one, other) = awaiting(2)
     made.run(8 * SECOND_NS)
     assert asked(made) == [(one, other)]
@@ -144,7 +144,7 @@ def test_an_end_that_was_lost_is_found_out_by_asking():
     assert made["b"].settled[task].state == "done"
 
 
-def test_a_custodian_that_is_back_is_asked_at_once():
+def test_a_leader_that_is_back_is_asked_at_once():
     made, (task,) = awaiting()
     made.crash("a")
     made.run(30 * SECOND_NS)
@@ -156,7 +156,7 @@ def test_a_custodian_that_is_back_is_asked_at_once():
 
 def test_what_is_told_later_is_asked_for_at_once(monkeypatch):
     monkeypatch.setattr(result_watchers, "ANSWER_BYTES", 100)
-    made = custodian(echo())
+    made = leader(echo())
     tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
     made.settle()
     made["b"].command(commands.AttachTasks(99, tuple(tasks)))
@@ -164,7 +164,7 @@ def test_what_is_told_later_is_asked_for_at_once(monkeypatch):
     assert sorted(made["b"].settled) == sorted(tasks)
 
 
-def test_what_its_custodian_does_not_know_any_more_has_failed():
+def test_what_its_leader_does_not_know_any_more_has_failed():
     made, (task,) = awaiting()
     made.crash("a")
     made.wipe("a")
@@ -180,7 +180,7 @@ def test_an_end_that_was_told_can_be_told_again():
     made["b"].command(commands.AwaitTasks(BOSS, (task,)))
     made.run(SECOND_NS)
     told = made["b"].seen(ChildrenSettled)
-    assert [(event.custodian, event.settled[0].state) for event in told] == [
+    assert [(event.leader, event.settled[0].state) for event in told] == [
         (b"", "done"), (BOSS, "done"),
     ]  # fmt: skip
 

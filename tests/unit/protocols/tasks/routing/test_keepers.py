@@ -108,7 +108,7 @@ def test_a_forwarded_call_is_found_at_the_peer_that_led_its_partition(has_key):
     made.run(SECOND_NS)
     made.lead("b")
     assert not made.is_recorded(task)
-    assert made.look_up("z", task).view.custodian == made["a"].id
+    assert made.look_up("z", task).view.leader == made["a"].id
 
 
 def test_the_child_of_a_call_is_found_in_the_local_store_of_its_parent():
@@ -232,7 +232,7 @@ def with_a_call_that_moved_to_a_peer_without_replicas():
     given = spec(key=made.drawn_key("a"))
     (task,) = made.submit("w", given, is_awaited=True)
     made.run(SECOND_NS)
-    assert made.look_up("b", task).view.custodian == made["w"].id
+    assert made.look_up("b", task).view.leader == made["w"].id
     made.crash("w")
     return made, task
 

@@ -1,4 +1,4 @@
-"""Custodians select the tasks of a list."""
+"""Leaders select the tasks of a list."""
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
@@ -14,7 +14,7 @@ def ids(made, **only):
     return [view.task for view in listed(made, "a", only=Selection(**only)).views]
 
 
-def test_each_condition_narrows_the_list_at_every_custodian():
+def test_each_condition_narrows_the_list_at_every_leader():
     made = plain("a", "b")
     (old,) = made["b"].submit(spec(principal="ada", key="Straße"))
     made.run(SECOND_NS)

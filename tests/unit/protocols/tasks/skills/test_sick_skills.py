@@ -13,7 +13,7 @@ KEY = ("echo", "1")
 
 
 def worker() -> Peer:
-    """A worker alone, with two slots; its custodian is played by hand."""
+    """A worker alone, with two slots; its leader is played by hand."""
     peer = Mesh("a", "w").start("w", (skill(), 2), run=hanging)
     peer.command(SlotsGranted("lot", BOSS, *KEY, 2))
     return peer

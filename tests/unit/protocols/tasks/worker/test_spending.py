@@ -74,7 +74,7 @@ def test_who_asked_for_a_task_is_told_with_its_acceptance() -> None:
     assert (told.trace, told.span, told.parent) == (TRACE, SPAN, "mother")
 
 
-def test_a_trace_state_is_told_at_both_ends_and_unsampled_by_the_custodian_alone() -> None:
+def test_a_trace_state_is_told_at_both_ends_and_unsampled_by_the_leader_alone() -> None:
     made = Mesh("a", "w")
     boss, peer = made.start("a"), made.start("w", (skill(), 3))
     made.run(50 * MILLISECOND_NS)

@@ -1,4 +1,4 @@
-"""What a handler has the custodian of its task keep, which is played by hand here."""
+"""What a handler has the leader of its task keep, which is played by hand here."""
 
 import msgspec
 import pytest
@@ -49,7 +49,7 @@ BOSS = peer_id("a")
 
 
 def working(task="parent", attempt=1, steps=1):
-    """A worker that runs an attempt of a custodian; and the mesh, where that one is silent."""
+    """A worker that runs an attempt of a leader; and the mesh, where that one is silent."""
     made = Mesh("a", "w")
     peer = made.start("w", (skill(), 5), run=hanging)
     peer.command(up(BOSS, 1))
@@ -84,7 +84,7 @@ def places(made):
 
 
 def answer(peer, asked, *states, **fields):
-    """The custodian has these: a child each, under the name of its number."""
+    """The leader has these: a child each, under the name of its number."""
     steps = tuple(
         StepTold(
             step.place, step.kind, step.label, state, raw(state),
@@ -107,7 +107,7 @@ def ends(peer):
 # Children.
 
 
-def test_a_handlers_calls_are_its_custodians_to_keep():
+def test_a_handlers_calls_are_its_leaders_to_keep():
     made, peer = working()
     call(peer, child(5, key="mine", timeout_ms=900, requires=("gpu",)))
     (asked,) = wanted(made)
@@ -207,7 +207,7 @@ def test_a_request_is_sent_again_until_it_is_answered():
     assert len(peer.seen(ChildrenAccepted)) == 1
 
 
-def test_a_custodian_that_is_back_is_asked_at_once():
+def test_a_leader_that_is_back_is_asked_at_once():
     made, peer = working()
     call(peer, child(1))
     answer(peer, wanted(made)[0], OPEN)
@@ -325,7 +325,7 @@ def test_an_open_step_whose_end_was_not_told_is_asked_for_less_and_less():
     assert len(peer.seen(StepAnswered)) == 1
 
 
-def test_an_open_step_that_its_custodian_has_lost_is_said_whole():
+def test_an_open_step_that_its_leader_has_lost_is_said_whole():
     made, peer = working()
     keep(peer, Step("1", SLEEP, "", raw(60_000)))
     answer(peer, wanted(made)[0], OPEN)
@@ -371,7 +371,7 @@ def test_the_history_comes_in_pages():
         (Step("1", BEGIN, "x", msgspec.Raw(b"\x91" * 200 + b"\xc0")), "nested deeper"),
     ],
 )
-def test_what_no_custodian_would_take_is_refused_here(step, why):
+def test_what_no_leader_would_take_is_refused_here(step, why):
     made, peer = working()
     with pytest.raises(Refused, match=why):
         keep(peer, step)
@@ -388,7 +388,7 @@ def test_what_no_custodian_would_take_is_refused_here(step, why):
         ({"value": "x" * INPUT_LIMIT}, "is over"),
     ],
 )
-def test_a_call_that_no_custodian_could_read_is_refused_here(fields, why):
+def test_a_call_that_no_leader_could_read_is_refused_here(fields, why):
     made, peer = working()
     with pytest.raises(Refused, match=why) as caught:
         call(peer, child(), child(**fields))
@@ -405,7 +405,7 @@ def test_an_answer_without_the_steps_that_were_asked_for_is_blamed():
     assert [blame.peer for blame in made.blamed] == [BOSS]
 
 
-def test_nobody_else_answers_for_a_custodian():
+def test_nobody_else_answers_for_a_leader():
     made, peer = working()
     call(peer, child())
     asked = wanted(made)[0]

@@ -29,7 +29,7 @@ BOSS = peer_id("a")
 
 
 def worker(slots: int = 2, **parameters: int) -> tuple[Mesh, Peer]:
-    """A worker alone; its custodian is played by hand."""
+    """A worker alone; its leader is played by hand."""
     made = Mesh("a", "w", parameters=TaskParameters(**parameters))
     peer = made.start("w", (skill(), slots), run=hanging)
     peer.command(SlotsGranted("lot", BOSS, "echo", "1", slots))
@@ -96,7 +96,7 @@ def test_of_two_suspects_of_poison_one_is_taken_whoever_sends_the_other() -> Non
     assert peer.started[-1].task == "2"
 
 
-def test_attempts_of_two_custodians_at_one_task_never_have_one_number() -> None:
+def test_attempts_of_two_leaders_at_one_task_never_have_one_number() -> None:
     _, peer = worker(slots=4)
     other = peer_id("b")
     peer.command(SlotsGranted("lot-b", other, "echo", "1", 2))
@@ -220,7 +220,7 @@ def test_another_attempt_at_the_same_task_is_another_job() -> None:
     assert len(peer.started) == 2
 
 
-def test_results_leave_in_one_batch_for_each_custodian() -> None:
+def test_results_leave_in_one_batch_for_each_leader() -> None:
     made, peer = worker(slots=4)
     peer.command(SlotsGranted("theirs", peer_id("b"), "echo", "1", 2))
     made.by_id[peer_id("b")] = made["a"]
@@ -263,7 +263,7 @@ def test_an_acknowledgement_by_somebody_else_counts_for_nothing() -> None:
     assert [m for _, _, m in made.sent if isinstance(m, Results)]
 
 
-def test_a_custodian_that_is_back_gets_its_results_at_once() -> None:
+def test_a_leader_that_is_back_gets_its_results_at_once() -> None:
     made, peer = worker()
     assign(peer, job("x"))
     end(peer, "x")
@@ -403,7 +403,7 @@ def test_a_cancelled_job_that_runs_is_stopped_once() -> None:
     assert again == ()
 
 
-def test_nobody_cancels_the_jobs_of_another_custodian() -> None:
+def test_nobody_cancels_the_jobs_of_another_leader() -> None:
     _, peer = worker()
     assign(peer, job("x"))
     assert peer.receive(peer_id("b"), messages.CancelJobs((JobKey("x", 1),))) == ()
@@ -441,7 +441,7 @@ def test_direct_jobs_are_bounded_by_the_slots() -> None:
     assert (rejected.reason, len(rejected.jobs)) == ("busy", 40 - (4 * 2 + 16))
 
 
-def test_jobs_for_one_custodian_are_bounded() -> None:
+def test_jobs_for_one_leader_are_bounded() -> None:
     _, peer = worker(slots=1)
     effects: list[tuple[Effect, ...]] = []
     for at in range(0, JOBS_PER_LEADER_LIMIT + 1024, 1024):
@@ -557,7 +557,7 @@ def test_a_draining_worker_takes_nothing_new_and_says_when_it_is_done() -> None:
     assert [e.event for e in effects if isinstance(e, Emit)] == [events.Drained(0)]
 
 
-def test_a_draining_worker_does_not_wait_for_a_custodian_that_is_gone() -> None:
+def test_a_draining_worker_does_not_wait_for_a_leader_that_is_gone() -> None:
     _, peer = worker(slots=2)
     peer.command(up(BOSS, 1))
     assign(peer, job("x"), job("y"))

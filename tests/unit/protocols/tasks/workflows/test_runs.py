@@ -1,4 +1,4 @@
-"""Steps that attempts have their custodian keep: kept, joined, told, made anew, stopped."""
+"""Steps that attempts have their leader keep: kept, joined, told, made anew, stopped."""
 
 import pytest
 
@@ -36,13 +36,13 @@ def finish(made: Mesh, task: str, value: object = 7, status: str = "ok") -> None
     handler.end(status, value)
 
 
-def test_a_call_makes_a_child_of_the_same_custodian_and_its_end_is_told() -> None:
+def test_a_call_makes_a_child_of_the_same_leader_and_its_end_is_told() -> None:
     made, handler = begin()
     answer = handler.keep(call("~x.1"))
     (step,) = answer.steps
     assert (step.kind, step.label, step.state) == ("call", "echo", "open")
     view = made["a"].view(step.task)
-    assert (view.parent, view.custodian) == (handler.task, made["a"].id)
+    assert (view.parent, view.leader) == (handler.task, made["a"].id)
     assert made["a"].seen(events.TasksAccepted)[-1].tasks == (step.task,)
     made.run(20 * MILLISECOND_NS)
     finish(made, step.task, 7)
@@ -188,7 +188,7 @@ def test_children_that_the_next_attempt_does_not_ask_for_are_stopped(is_restarte
         made.crash("a")
         made.start("a")
         made.run(SECOND_NS)
-        # Whoever awaits a child says so when its custodian is back.
+        # Whoever awaits a child says so when its leader is back.
         awaited = tuple(step.task for step in mine.steps[:1])
         made["a"].receive(handler.peer, FollowTasks(awaited))
     made.run(29 * SECOND_NS - is_restarted * SECOND_NS)
@@ -290,7 +290,7 @@ def test_of_a_workflow_only_fresh_children_are_stopped_for_not_being_asked_for()
     assert [made["a"].view(step.task).state for step in answer.steps] == ["running", "cancelled"]
 
 
-def test_a_custodian_that_was_stopped_hears_first_what_was_asked_meanwhile() -> None:
+def test_a_leader_that_was_stopped_hears_first_what_was_asked_meanwhile() -> None:
     made, handler = begin()
     answer = handler.keep(call("1", 1))
     handler.end("cancelled")
