@@ -315,7 +315,8 @@ class TaskFailed(MeshError):
     - `PoisonTask`: the task crashed workers at two peers, so it is not run again.
     - `ExclusiveKeyLost`: a strict workflow lost its exclusive key in an outage, and another task
       may have had it since.
-    - `NoBidder`: every host has abstained, or is outside `max_cost` or `min_confidence`.
+    - `NoBidder`: every host has abstained, is outside `max_cost` or `min_confidence`, or has a
+      quote handler that keeps failing or timing out.
     - `TooManyHops`: a reaction or a delivery is beyond the limit of its chain.
     - `PeerGone`: the peer given with `to` has been away for 30 s. A strict workflow's call ends
       like this only if that peer was revoked.

@@ -7,6 +7,7 @@ import msgspec
 
 from mesh.definitions.limits import CATEGORY_LIMIT
 from mesh.definitions.quantities import usd_text
+from protocols.quotes import TIMED_OUT
 from protocols.scores import MILLION
 from protocols.scores import score_of as score_of
 from protocols.signals import LotResult
@@ -187,7 +188,16 @@ def no_bidder_text(skill: str, bids: Sequence[ScoredBid]) -> str:
     if len(bids) > BIDS_LIMIT:
         answers.append(f"and {len(bids) - BIDS_LIMIT} more")
     fading = ". An agent that its record rules out gets another chance when that has faded"
+    advice = (
+        "Redrive the task when the hosts or their prices have changed, or submit it with wider "
+        "limits"
+    )
+    if late := next((bid for bid in bids if TIMED_OUT in bid.outcome), None):
+        advice = (
+            f"The quote handler of {late.agent} for {skill} keeps timing out: make it faster, or "
+            "raise the `timeout` of its `@agent.quote`, or a command's `quote_timeout`. Then "
+            "redrive the task"
+        )
     return (
-        f"no host of {skill} made an acceptable bid: {'; '.join(answers)}. Redrive the task when "
-        "the hosts or their prices have changed, or submit it with wider limits"
+        f"no host of {skill} made an acceptable bid: {'; '.join(answers)}. {advice}"
     ) + fading * any(bid.outcome in RULED_OUT for bid in bids)

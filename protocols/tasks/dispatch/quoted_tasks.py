@@ -18,8 +18,8 @@ leader goes on through the queue, also on disk, up to a limit, because that agen
 further back. It then ranks only the oldest 256 tasks again each second, and 256 of the others in
 turn. Under a rate limit, one that waits for a busy winner also holds up those behind it.
 
-An agent whose quote handler fails five times in a row for one task no longer keeps that task from
-ending as `NoBidder`, because a caller would otherwise wait for ever on a bug.
+An agent whose quote handler fails or times out five times in a row for one task no longer keeps
+that task from ending as `NoBidder`, because a caller would otherwise wait for ever on a bug.
 
 Invariants:
     quoted-aside: a task in a window is accepted, is in no pool's queue, and is in at most one line.
@@ -59,6 +59,7 @@ from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.quote_failures import has_failed
 from protocols.tasks.placement.quote_ranking import (
     Answers,
     Bidder,
@@ -451,11 +452,12 @@ class QuotedTasks(TimedPart):
             return
         absent = self._bidders.absent_for(task, now.monotonic_ns)
         answers = {peer: _quotes_in(bidding.answers[peer]) for peer in window.hosts}
-        kinds = {(peer, it.bidder): it.answer for peer in answers for it in answers[peer]}
-        failed = [bidder for bidder, kind in kinds.items() if kind == "failed"]
+        quotes = {(peer, it.bidder): it for peer in answers for it in answers[peer]}
+        failed = [bidder for bidder, quote in quotes.items() if has_failed(quote)]
         bidding.failures = {bidder: bidding.failures.get(bidder, 0) + 1 for bidder in failed}
         may_bid = any(count < FAILURES_LIMIT for count in bidding.failures.values())
-        may_bid |= bidding.ranking.has_absent_bidder or "silent" in kinds.values()
+        may_bid |= any(it.answer == "silent" and not has_failed(it) for it in quotes.values())
+        may_bid |= bidding.ranking.has_absent_bidder
         may_bid |= is_expected_back(task, self._catalogue, now)
         if all(answers.values()) and not (absent or may_bid or task.ending is not None):
             self._drop(bidding)

@@ -163,6 +163,30 @@ def test_a_quote_that_failed_is_asked_again_but_not_for_ever():
             mesh.client.call("diagnose")
 
 
+@pytest.mark.parametrize("rival", [None, lambda topic: None, lambda topic: 1 / 0])
+def test_a_task_whose_quotes_keep_timing_out_ends_and_names_the_handler(rival):
+    asked = Counter()
+    agents = [doctor("slow", always(0), seconds=99, asked=asked)]
+    with mesh_of(*agents, *[doctor("other", rival)] * bool(rival)) as mesh:
+        handle = mesh.client.submit("diagnose")
+        told = r"NoBidder.*did not answer in 2 s.*quote handler of slow for diagnose.*`timeout`"
+        with pytest.raises(TaskFailed, match=told):
+            handle.result(timeout=120)
+        assert asked["slow", handle.id] == quoted_tasks.FAILURES_LIMIT
+
+
+def test_a_quote_that_is_in_time_at_the_last_try_wins():
+    agent, pauses = doctor("slow", None), [0] + [99] * (quoted_tasks.FAILURES_LIMIT - 1)
+
+    @agent.quote("diagnose")
+    async def quote(ctx: Context):
+        await ctx.sleep(pauses.pop())
+        return Bid()
+
+    with mesh_of(agent) as mesh:
+        assert (mesh.client.call("diagnose"), pauses) == ("slow", [])
+
+
 def test_a_busy_specialist_wins_until_its_wait_outweighs_its_price():
     agents = doctor("db", always(0, seconds=1)), doctor("any", always(3.5, seconds=1), slots=20)
     with LocalMesh(peers=1, agents=agents, seed=1, takes=1) as mesh:
