@@ -77,7 +77,9 @@ class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
     """Combines answers by letting agents answer in rounds until they agree.
 
     In each round, every agent sees the previous answers and the reasons for them. An agent that
-    fails after its retries drops out. The others go on, and the task's result is marked incomplete.
+    fails after its retries drops out. The others go on, but they cannot reach an agreement without
+    it: a person decides if the debate escalates, and otherwise its judge or a vote, with a warning.
+    The task's result is then marked incomplete.
     An agent that returns None abstains in that round, and is asked again in the next. The
     others have not agreed as long as the abstainers outnumber them.
 
@@ -92,9 +94,10 @@ class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
             confidence decides, with a warning.
         question: The question to answer.
         who: The role that is required of the people who are asked.
-        escalate: If True, people decide instead of the closing vote, so they are asked only if the
-            agents still disagree, or mostly abstain, after the last round. An `Escalate` can also
-            ask if they agree with too little confidence, or if a judge has overruled one of them.
+        escalate: If True, people decide instead of the closing vote, so they are asked only if an
+            agent has dropped out, or if the agents still disagree, or mostly abstain, after the
+            last round. An `Escalate` can also ask if they agree with too little confidence, or if
+            a judge has overruled one of them.
         min_answers: The number of agents that must be left. With fewer, the error of an agent that
             has just failed is raised.
     """

@@ -191,10 +191,10 @@ class Missing:
 
 
 class Gap(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a call whose result was incomplete, in `Context.gaps`.
+    """Describes an incomplete result that a handler has got, in `Context.gaps`.
 
     Attributes:
-        task: The id of the called task.
+        task: The id of the task that has produced it.
         skill: The name of its skill.
         missing: What its result lacks, as its handler described it.
     """

@@ -119,6 +119,9 @@ class Rule(Enum):
     KEPT_EMBEDDINGS = 14
     """A put that says nothing of an entry's embedding does not remove it."""
 
+    GAPS = 15
+    """What uses an incomplete result is incomplete, and an agreement needs every debater."""
+
     since: int
 
     def __new__(cls, since: int) -> Self:

@@ -38,9 +38,10 @@ class TaskState(Struct):
 
 
 class TaskResult(TaskState):
-    """A task that is done. If it has `warnings`, its result may be wrong."""
+    """A task that is done. If it is `incomplete` or has `warnings`, its result may be wrong."""
 
     result: Any
+    incomplete: bool = False
     warnings: tuple[str, ...] = ()
 
 
@@ -58,6 +59,7 @@ class Task(TaskState):
     accepted: float | None
     settled: float | None
     result: Any = None
+    incomplete: bool = False
     unread: int = 0
     mailbox_closed: bool = False
     warnings: tuple[str, ...] = ()

@@ -10,20 +10,31 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from mesh.agent.context.publishing import Publishing
 from mesh.agent.failures.transient_errors import Retry
+from mesh.agent.outcome import Gap
 from mesh.agent.records.step_records import DONE, REST, refusal_of
 from mesh.agent.workflow.step_positions import STEP
 from mesh.definitions.replay_rules import Rule
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import canonical, decode_value
 from mesh.local.requests.board_requests import BoardAsked
-from mesh.local.requests.chains import CANCEL, POST, WAIT, check_options
+from mesh.local.requests.chains import CANCEL, POST, WAIT, ChainReport, check_options
 from mesh.local.requests.topics import PASSING
 
 VERBS = (POST, WAIT, CANCEL)
+
+
+class _EarlierReport(ChainReport, frozen=True, kw_only=True):
+    """A report as a run from before `Rule.GAPS` sees it."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the chain is complete, if its incomplete work is disregarded."""
+        return self.state == "done" and not (self.superseded or self.missed or self.is_cut)
 
 
 class Chains(Publishing):
@@ -43,7 +54,15 @@ class Chains(Publishing):
             runner.history.warn(warning)
         if runner and not runner.follows(Rule.TASK_VECTORS) and (seen := answer.get("seen")):
             self._awaited_writes[seen] = None
-        return asked.read(answer)
+        if asked.verb == POST:
+            return asked.read(answer)
+        if runner and not runner.follows(Rule.GAPS):
+            return msgspec.convert(answer, _EarlierReport)
+        report: ChainReport = asked.read(answer)
+        for work in report.incomplete if asked.verb == WAIT else ():
+            missing = work.why or f"see `mesh why {work.task}`"
+            self._gaps.note(Gap(task=work.task, skill=work.name, missing=missing))
+        return report
 
     def _ask_on_loop(self, asked: BoardAsked) -> Any:
         if asked.verb in VERBS and self._step_runner is None:

@@ -52,6 +52,7 @@ from mesh.agent.context.yielded_parts import Yielded
 from mesh.agent.failures.error_text import text_of
 from mesh.agent.failures.transient_errors import of_ballot
 from mesh.agent.jobs import authors, confidence
+from mesh.agent.jobs.gaps import Gaps
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
 from mesh.agent.outcome import Cancelled, Gap, Missing, Partial, Result
@@ -267,9 +268,8 @@ class Context(Contributing):
         self.missing: list[str] = []
         if job.event is not None and (change := job.event.change) is not None and change.lacks:
             self.missing.append(parts_in_words(change.missing, change.lacks))
-        self._gaps: dict[str, dict[str, Gap]] = {}
         # These are shared with the copies that `options` makes.
-        self._is_rated, self._accepts_gaps = [False], [False]
+        self._is_rated, self._gaps = [False], Gaps()
         confidence.begin_attempt()
         self.task = job.task
         self.attempt = job.attempt
@@ -339,21 +339,23 @@ class Context(Contributing):
 
     @property
     def gaps(self) -> list[Gap]:
-        """The calls of this handler that have returned an incomplete result so far, by skill.
+        """The incomplete results that this handler has got so far, by skill.
 
-        Such a call gives a workflow a warning, or a plain skill a line in its log, and keeps this
-        task's result out of the cache. That result is not marked incomplete, because the handler
-        may have made up for the gap. If it has, call `accept_gaps`. If it has not, add a line to
-        `missing`.
+        They come from its calls, from the chains that it has waited for, and from its own run
+        before `go_on`. Each makes this task's result incomplete too, unless the handler calls
+        `accept_gaps`. Such a call also gives a workflow a warning, or a plain skill a log line.
         """
-        return [gap for by_task in self._gaps.values() for gap in by_task.values()]
+        lines = "; ".join(self._earlier_gaps)
+        earlier = [Gap(task=self.task, skill=self.skill, missing=lines)] if lines else []
+        return earlier + self._gaps.listed()
 
     def accept_gaps(self) -> None:
-        """Declares that this handler makes up for whatever is missing from its calls' results.
+        """Declares that this handler makes up for its `gaps`, including those that come later.
 
-        Its own result may then be cached, and later gaps give no warning. So call it first.
+        They then do not make its result incomplete, or keep it out of the cache, and later ones
+        give no warning. The lines in `missing` still count. After `go_on`, call it again.
         """
-        self._accepts_gaps[0] = True
+        self._gaps.are_accepted = True
 
     @property
     def deadline(self) -> float | None:
@@ -1217,13 +1219,12 @@ class Context(Contributing):
     def _value_or_error(self, child: "Child") -> Any:
         """Returns the end of a child, and notes a gap in its result. Each skill warns once."""
         if (missing := child.missing) is not None:
-            if child.skill not in self._gaps and not self._accepts_gaps[0]:
+            is_first = self._gaps.note(Gap(task=child.id, skill=child.skill, missing=missing))
+            if is_first and not self._gaps.are_accepted:
                 self._warn(
                     f"a result of {child.skill} is incomplete: ctx.gaps and `mesh why {child.id}` "
                     "tell what is missing"
                 )
-            gap = Gap(task=child.id, skill=child.skill, missing=missing)
-            self._gaps.setdefault(child.skill, {})[child.id] = gap
         try:
             return child.value()
         except TaskFailed as error:

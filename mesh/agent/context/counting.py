@@ -182,7 +182,7 @@ class Poll:
     def _overconfident(self) -> str:
         pairs = zip(self._names, self.answers, strict=True)
         found = [f"{name} ({it.confidence:g})" for name, it in pairs if _is_above_1(it.confidence)]
-        return f"the confidence of {_named(found)} is not between 0 and 1" if found else ""
+        return f"the confidence of {named(found)} is not between 0 and 1" if found else ""
 
     def vote(self, weights: Sequence[float], rounds: int = 0) -> Tally:
         """Returns the tally in which the heaviest answer leads, and the earliest one of several."""
@@ -270,6 +270,7 @@ def _rounded(weight: float) -> float:
     return float(f"{weight:.12g}")
 
 
-def _named(names: Sequence[str]) -> str:
+def named(names: Sequence[str]) -> str:
+    """Returns the names of some members for a message, and counts the others."""
     more = len(names) - NAMED_LIMIT
     return ", ".join(names[:NAMED_LIMIT]) + (f" and {more} more" if more > 0 else "")

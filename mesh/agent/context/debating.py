@@ -6,7 +6,7 @@ import msgspec
 
 from mesh.agent.combining import Answer, DecidedBy, Deliberate, Tally, lack_of_winner
 from mesh.agent.context.consulting import Caller, consult, require_confidence
-from mesh.agent.context.counting import Member, Poll, answer_of, earlier_key, told
+from mesh.agent.context.counting import Member, Poll, answer_of, earlier_key, named, told
 from mesh.agent.jobs import confidence
 from mesh.agent.outcome import Result
 from mesh.definitions.replay_rules import Rule
@@ -38,6 +38,8 @@ class Debate:
         self._agents = how.agents
         self._poll = poll
         self._rounds = 0
+        self._lost: list[str] = []
+        """The debaters that have dropped out, without whom the others cannot agree."""
 
     async def hold(self) -> Tally:
         """Holds rounds until one decides, and returns its tally."""
@@ -49,6 +51,11 @@ class Debate:
             found = await self._without_agreement()
         for warning in self._poll.warnings:
             self._ctx._warn(warning)  # noqa: SLF001
+        if self._lost and found.decided_by != "person" and not lack_of_winner(found):
+            self._ctx._warn(  # noqa: SLF001
+                f"a debate has reached no agreement, because it has lost {named(self._lost)}, so a "
+                f"{found.decided_by} decided: pass escalate=True to ask a person"
+            )
         return found
 
     async def _next_round(self) -> None:
@@ -73,6 +80,7 @@ class Debate:
         for agent, error in failed:
             name, reason = skill_named(agent)[0], str(error).partition("\n")[0]
             missing.append(name)
+            self._lost += [name] * ctx._follows(Rule.GAPS)  # noqa: SLF001
             ctx.missing.append(f"the debater {name} from round {self._rounds}: {reason}")
         self._agents = [agent for agent, _ in left]
         members = [Member(answer, index) for index, (_, answer) in enumerate(left)]
@@ -101,6 +109,8 @@ class Debate:
             return None
         if doubt := self._doubt(answers[0].value):
             return await self._escalated(answers, doubt)
+        if self._lost:  # Further rounds would not bring it back.
+            return self._poll.vote(self._poll.confidences(), self._rounds)
         return self._tally(self._poll.agreed_answer, "agreement")
 
     async def _without_agreement(self) -> Tally:
@@ -111,7 +121,7 @@ class Debate:
         if self._when is not None:
             return await self._escalated(poll.answers, "the agents have not reached an agreement")
         found = poll.vote(poll.confidences(), self._rounds)
-        if lack_of_winner(found):
+        if lack_of_winner(found) or self._lost:
             return found
         poll.warnings.append(
             f"a debate has reached no agreement in round {self._rounds}, its last, so a vote "
@@ -127,6 +137,8 @@ class Debate:
         when, poll = self._when, self._poll
         if when is None:
             return ""
+        if self._lost:
+            return f"the debate has lost {named(self._lost)}"
         if when.disagreeing and not poll.is_agreed:
             return "the agents disagree"
         if of_judge is not None and of_judge < when.below:
@@ -150,7 +162,8 @@ class Debate:
             for number, (each, text) in enumerate(zip(answers, texts, strict=True), 1)
         ]
         question = made_plain(self._how.question)
-        return options, {"question": question, "answers": told(answers, SHOWN_STYLE)}
+        about = {"question": question, "answers": told(answers, SHOWN_STYLE)}
+        return options, about | {"missing": self._lost} if self._lost else about
 
     async def _escalated(self, answers: list[Answer], why: str) -> Tally:
         """Returns the tally of the answer that a person picks, or gives instead."""

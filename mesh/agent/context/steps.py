@@ -35,6 +35,7 @@ from mesh.agent.failures.transient_errors import (
 )
 from mesh.agent.functions import Timeout, name_of_function, outcome_of
 from mesh.agent.jobs import step_observer
+from mesh.agent.jobs.gaps import Gaps, carried
 from mesh.agent.mailbox import UnreadMessage, messages_in
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, redactor
@@ -124,6 +125,8 @@ class Steps(Shared):
     """The methods of `Context` whose results a workflow records in its history."""
 
     task: str
+    missing: list[str]
+    _gaps: Gaps
     _job: LocalJob
     _port: Asking
     _options: Options
@@ -412,7 +415,8 @@ class Steps(Shared):
         """Restarts the workflow with an empty history (continue-as-new).
 
         Return its value from the handler: ``return ctx.go_on(state)``. The handler then runs again
-        from the start with the same inputs, and reads the value from `state`.
+        from the start with the same inputs, and reads the value from `state`. Whatever its result
+        lacks so far is then one of its `gaps`.
 
         Args:
             state: A plain value to pass to the next run.
@@ -603,8 +607,8 @@ class Steps(Shared):
             place = self._step_runner.branch.place.removesuffix(".")
         if place:
             return self._key_of(place)
-        given_up = _gone_on(self._job)[4:]
-        return f"{self.task}/fallback-{given_up[0]}" if given_up else self.task
+        given_up = _gone_on(self._job)[4:5]
+        return f"{self.task}/fallback-{given_up[0]}" if any(given_up) else self.task
 
     def _key_of(self, place: str) -> str:
         times, place = _gone_on(self._job)[0], first_try(place)
@@ -818,11 +822,13 @@ class Steps(Shared):
         raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
         values = SENSITIVE.get()
         times, kept = msgspec.msgpack.decode(raw, type=list[msgspec.Raw])
-        spans, given_up = b"", _gone_on(self._job)[4:]
+        spans, rest = b"", list(filter(None, _gone_on(self._job)[4:5]))
+        if self._workflow("go_on").follows(Rule.GAPS) and (lacking := self._lacking()):
+            rest = [*(rest or [0]), carried(map(redactor.clean, lacking))]
         if values and values.masks:
             spans = values.spans_in(kept)
-        if spans or given_up:
-            whole = [times, kept, self._job.task, spans.hex(), *given_up]
+        if spans or rest:
+            whole = [times, kept, self._job.task, spans.hex(), *rest]
             raw = msgspec.Raw(msgspec.msgpack.encode(whole))
         size = memoryview(raw).nbytes
         if size > INPUT_LIMIT:
@@ -833,6 +839,18 @@ class Steps(Shared):
                 "references in the state",
             )
         return raw
+
+    @property
+    def _earlier_gaps(self) -> list[str]:
+        """What this run's result lacked when it last continued as new."""
+        rest = _gone_on(self._job)[5:] if len(self._job.state) > 1 else []
+        return rest[0] if rest else []
+
+    def _lacking(self) -> list[str]:
+        """Returns a line for each thing that this handler's result lacks."""
+        if self._step_runner is not None and not self._step_runner.follows(Rule.GAPS):
+            return self.missing
+        return self._gaps.lacking(self.missing, self._earlier_gaps)
 
     def _workflow(self, member: str) -> StepRunner:
         if self._step_runner is None:
@@ -1158,6 +1176,7 @@ def _as_it_is(answer: Any) -> Any:
 def _gone_on(job: LocalJob) -> list[Any]:
     """Returns how often a run has continued as new, and with which state.
 
-    There may follow its seed, its spans, and how many of those histories it gave up to fall back.
+    There may follow its seed, its spans, how many of those histories it gave up to fall back, and
+    the lines that say what its result lacks so far.
     """
     return decode_value(job.state) or [0, None]

@@ -99,10 +99,7 @@ class Child:
     @property
     def missing(self) -> str | None:
         """What its result lacks, or None unless it has ended with an incomplete result."""
-        end = self._outcome
-        if end is None or end.state != "done" or end.error_kind != INCOMPLETE:
-            return None
-        return end.error_message.removeprefix("missing ")
+        return None if self._outcome is None else missing_in(self._outcome)
 
     def settle_as(self, step: KeptStep) -> None:
         """Take its end from the step that called it, whatever was heard before."""
@@ -422,6 +419,13 @@ class Children:
         elif request is not None:
             request.answer = message
             request.answered.set()
+
+
+def missing_in(end: SettledTask | KeptStep) -> str | None:
+    """Returns what the result of a call lacks, or None unless it is an incomplete result."""
+    if end.state != "done" or end.error_kind != INCOMPLETE:
+        return None
+    return end.error_message.removeprefix("missing ")
 
 
 def _chunk_end(inputs: list[msgspec.Raw], start: int) -> int:

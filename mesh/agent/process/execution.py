@@ -107,8 +107,8 @@ def end_with_value(
         )
     if found := redactor.found_in(raw, but_inputs=skill.signature.may_return_inputs):
         return rejected(JobEnd(job=job, status="ok", elapsed_us=elapsed_us), found)
-    if context is not None and context.missing:
-        gaps = redactor.clean("missing " + "; ".join(context.missing))
+    if context is not None and (lacking := context._lacking()):  # noqa: SLF001
+        gaps = redactor.clean("missing " + "; ".join(lacking))
         return JobEnd(
             job=job,
             status="ok",
@@ -259,7 +259,7 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     spent = context._meter.total()  # noqa: SLF001
     if context._has_read_principal:  # noqa: SLF001
         end = msgspec.structs.replace(end, is_personal=True)
-    if context._accepts_gaps[0]:  # noqa: SLF001
+    if context._gaps.are_accepted:  # noqa: SLF001
         end = msgspec.structs.replace(end, accepts_gaps=True)
     if end.job >= 0 and any(unbilled := context._meter.unbilled):  # noqa: SLF001
         end = msgspec.structs.replace(end, spent=spent, unbilled=unbilled)

@@ -41,7 +41,8 @@ class MeshHandler(RequestHandler):
             # Other replies keep the parts apart, because they are the result of a mesh's call.
             task = await follower.current(length, joins_texts=True)
         is_reply = follower.values and not (params.message.task_id or follower.task.is_stream)
-        if is_reply and (reply := message_in(follower.values[0])):
+        is_whole = not follower.task.row["incomplete"]  # Only a task's status can show a gap.
+        if is_reply and is_whole and (reply := message_in(follower.values[0])):
             reply.message_id = reply.message_id or f"{task.id}-reply"
             reply.context_id, reply.task_id = task.context_id, task.id
             return reply

@@ -49,7 +49,8 @@ async def _events(caller: Caller, task: str, start: str) -> AsyncIterator[bytes]
     yield RECONNECT
     end: dict[str, Any] = {"task": task, "state": "done", "error": None}
     try:
-        async for event in follow(caller, task).stream(start):
+        handle = follow(caller, task)
+        async for event in handle.stream(start):
             caller.client.check()  # A slow reader may be far behind what has been fetched.
             if isinstance(event, Rewind):
                 yield _event("rewind", {"number": event.number}, event.position)
@@ -57,6 +58,8 @@ async def _events(caller: Caller, task: str, start: str) -> AsyncIterator[bytes]
                 yield _event("part", {"number": event.number, "part": event.value}, event.position)
             if not event.number % EVENTS_PER_TURN:
                 await asyncio.sleep(0)
+        if (await handle.outcome()).incomplete:
+            end["incomplete"] = True
     except TaskFailed as failed:
         end |= {"state": failed.state, "error": task_error(failed.kind, failed.message)}
     except MeshError as error:
@@ -71,8 +74,9 @@ async def stream_task(caller: Caller, task: str, query: StreamQuery) -> Response
     - `part` has a `part` and its `number`, counted from 0. A skill that is not a generator streams
       its result, item by item if that is a list.
     - `rewind` says to keep only the first `number` parts, because a retry has replaced the others.
-    - `end` has the `task`, its `state` and its `error`. Resuming after this event is answered with
-      204, which stops an `EventSource`.
+    - `end` has the `task`, its `state` and its `error`, and `"incomplete": true` if parts of the
+      result are missing. Resuming after this event is answered with 204, which stops an
+      `EventSource`.
     - `problem` has an error. The stream closes, for example because the token was revoked.
       Reconnect if its status is 429 or 503.
 

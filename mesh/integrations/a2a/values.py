@@ -14,6 +14,7 @@ from google.protobuf.json_format import MessageToDict, ParseDict
 from mesh.agent.masking.redaction import redactor
 from mesh.definitions.quantities import size_text
 from mesh.integrations.a2a.errors import OverLimit, RequestFailed
+from mesh.local.messages import INCOMPLETE
 
 ID_LIMIT = 1024
 QUOTED_LIMIT = 500
@@ -61,7 +62,7 @@ class Snapshot(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         text: The text of the status message.
-        details: Its other parts, and its metadata.
+        details: Its other parts and its metadata, or `INCOMPLETE` for a result that has a gap.
         parts: The parts of all artifacts.
     """
 
@@ -97,9 +98,11 @@ def snapshot_of(seen: Task | Message) -> Snapshot:
         raise RequestFailed("its response has no task id")
     state, message = STATES.get(seen.status.state, WORKING), seen.status.message
     parts = [part for artifact in seen.artifacts for part in artifact.parts]
-    if state == COMPLETED and not parts:
+    text, question, details = text_in(message), None, list[Any]()
+    if state == COMPLETED and "kind" in message.metadata and message.metadata["kind"] == INCOMPLETE:
+        details = [INCOMPLETE]  # That is how a mesh gateway marks a result.
+    elif state == COMPLETED and not parts:
         parts = list(message.parts)
-    text, question, details = text_in(message), None, []
     if state == ASKING:
         others = [part for part in message.parts if not part.HasField("text")]
         if message.metadata:

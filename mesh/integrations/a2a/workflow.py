@@ -31,6 +31,7 @@ from mesh.integrations.a2a.values import (
     part_of,
     quoted,
 )
+from mesh.local.messages import INCOMPLETE
 
 GROWTH = 1.02
 QUESTION_POLL_S = 30.0
@@ -90,6 +91,8 @@ class RemoteCall:
             seen = await self._follow(seen.task, asked if reply.seen else None)
             refusal = reply.reason if seen.asks(asked) else ""
         if seen.state == COMPLETED:
+            if INCOMPLETE in seen.details:
+                self._ctx.missing.append(f"part of {name}: {quoted(seen.text)}")
             return seen.parts
         if seen.state in ENDED:
             forget_undo_steps(self._ctx)

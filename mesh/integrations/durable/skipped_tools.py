@@ -8,13 +8,16 @@ That error goes on to the handler, so that the run fails and can be redriven.
 from collections.abc import Callable
 from functools import partial
 
-from mesh.agent import StepFailed, current_context
+from mesh.agent import Gap, StepFailed, current_context
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.failures.error_text import shortened, text_of
 from mesh.agent.failures.outages import outage_of
+from mesh.agent.jobs.children import missing_in
 from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import CALL
 from mesh.agent.workflow.history import WARNING_LIMIT
 from mesh.agent.workflow.step_positions import Branch
+from mesh.definitions.replay_rules import Rule
 from mesh.integrations.durable import changed_agents, units
 from mesh.integrations.durable.contexts.changes import keep_later
 from mesh.integrations.durable.failures import causes_of
@@ -65,10 +68,17 @@ def ends_run(error: BaseException) -> bool:
 
 
 def restore(run: Branch) -> None:
-    """Marks the result incomplete if an earlier attempt of a run went on without a tool."""
+    """Notes what an earlier attempt of a run lacked in the tools and nodes that a replay skips.
+
+    That is a tool that it went on without, or a call whose result was incomplete.
+    """
+    ctx, step_runner = units.workflow()
     for step in changed_agents.steps_in(run):
         if step.label == SPENT:
             _mark_missing(decode_value(step.value))
+        missing = missing_in(step) if step.kind == CALL else None
+        if missing is not None and step_runner.follows(Rule.GAPS):
+            ctx._gaps.note(Gap(task=step.task, skill=step.label, missing=missing))  # noqa: SLF001
 
 
 def _mark_missing(gap: str) -> None:

@@ -32,6 +32,7 @@ from mesh.integrations.mcp.offer import Offer, Offered, with_items
 from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
 from mesh.integrations.mcp.toolsets import tool
 from mesh.integrations.mcp.toolsets.selection import Selection
+from mesh.integrations.mcp.values import INCOMPLETE_KEY
 from mesh.local.errors import MeshError
 from mesh.local.values.json_values import json_bytes
 
@@ -285,7 +286,9 @@ def _result_of(status: Status) -> types.CallToolResult:
     why = "{kind}: {message}".format(**status["error"]) if "error" in status else "no reason given"
     if status["state"] != "done":
         return _error(f"{why}\n(run {status['run']}: {status['state']})")
-    return _result(status["result"], why) if "incomplete" in status else _result(status["result"])
+    if "incomplete" in status:
+        return _result(status["result"], why).model_copy(update={"meta": {INCOMPLETE_KEY: why}})
+    return _result(status["result"])
 
 
 def _status_result(status: Status) -> types.CallToolResult:

@@ -18,6 +18,8 @@ from typing import Any
 from mcp.types import Tool
 
 from mesh.agent import Agent, Context, outcome
+from mesh.agent.jobs.gaps import LINE_LIMIT
+from mesh.definitions.replay_rules import Rule
 from mesh.integrations.mcp.connection import Connection
 from mesh.integrations.mcp.endpoints import Command, Url
 from mesh.integrations.mcp.errors import (
@@ -28,7 +30,14 @@ from mesh.integrations.mcp.errors import (
     ToolFailed,
 )
 from mesh.integrations.mcp.tracebacks import without_traceback
-from mesh.integrations.mcp.values import description_of, drops_media, schemas_of, value_of
+from mesh.integrations.mcp.values import (
+    INCOMPLETE_KEY,
+    WRAPPER,
+    description_of,
+    drops_media,
+    schemas_of,
+    value_of,
+)
 from mesh.local.parsing.durations import Duration, checked_seconds
 
 Handler = Callable[..., Any]
@@ -135,15 +144,26 @@ def _calling(connection: Connection, tool: Tool, *, media: bool) -> Handler:
                 "result leaves out: use add_mcp(…, media=True) to get both",
                 "warning",
             )
-        return value_of(tool, result, media=media)
+        value, lacks = value_of(tool, result, media=media), (result.meta or {}).get(INCOMPLETE_KEY)
+        if isinstance(lacks, str) and ctx._follows(Rule.GAPS):  # noqa: SLF001
+            return {INCOMPLETE_KEY: lacks[:LINE_LIMIT], WRAPPER: value}  # A step records both.
+        return value
 
     return call
+
+
+def _with_gap_noted(ctx: Context, called: Any) -> Any:
+    """Returns a tool's value, and marks the result incomplete if its server has done so."""
+    if not isinstance(called, dict) or called.keys() != {INCOMPLETE_KEY, WRAPPER}:
+        return called
+    ctx.missing.append(f"part of the tool's result: {called[INCOMPLETE_KEY]}")
+    return called[WRAPPER]
 
 
 def _repeatedly(call: Handler) -> Handler:
     def call_again(ctx: Context, /, **inputs: Any) -> Any:
         try:
-            return call(ctx, **inputs)
+            return _with_gap_noted(ctx, call(ctx, **inputs))
         except ServerFault as fault:
             raise fault.for_retry() from None
 
@@ -165,7 +185,7 @@ def _at_most_once(call: Handler, tool: str) -> Handler:
 
         while True:
             try:
-                return await ctx.options(repeatable=False).step(call_tool)
+                return _with_gap_noted(ctx, await ctx.options(repeatable=False).step(call_tool))
             except outcome.OutcomeUnknown:
                 raise OutcomeUnknown(
                     tool, "an attempt timed out or was lost during the call"

@@ -119,9 +119,9 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def incomplete(self) -> list[FailedWork]:
-        """The reactions and deliveries that are done, but have marked their results incomplete.
+        """The reactions and deliveries that are done, but whose results are incomplete.
 
-        They do not affect `is_complete`. `Client.task` and `mesh why` tell what each one lacks.
+        `Client.task` and `mesh why` tell what each one lacks.
         """
         return [] if self._incomplete is UNSET else self._incomplete
 
@@ -140,9 +140,10 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
         """Whether it is ``done``, and the entries in `written` are its whole result.
 
         A chain is also ``done`` if one of its entries was replaced, deleted or missed before it
-        was handled. Check `incomplete` too, if your handlers tolerate failed calls.
+        was handled, or if some of its work is `incomplete`.
         """
-        return self.state == "done" and not (self.superseded or self.missed or self.is_cut)
+        flaws = self.superseded or self.missed or self.incomplete or self.is_cut
+        return self.state == "done" and not flaws
 
 
 def _described(name: str, key: str, task: str, text: str) -> str:

@@ -305,7 +305,7 @@ def _counts(state: msgspec.Raw) -> tuple[int, int]:
         match [] if state == NIL else _state.decode(state):
             case []:
                 return 0, 0
-            case [times, _, _, _, given_up]:
+            case [times, _, _, _, given_up, *_]:
                 decode = msgspec.msgpack.decode
                 return decode(times, type=int), decode(given_up, type=int)
     except (msgspec.MsgspecError, RecursionError):

@@ -505,7 +505,9 @@ class Outcomes:
         self.leave(task)
         task.move(DONE)
         task.value, task.confidence = value, confidence
-        self._close(task, End(task.id, DONE, 0, "", value, "", "", False, confidence, 0), now)
+        kind, message = (task.error_kind, task.error_message) if task.incomplete else ("", "")
+        end = End(task.id, DONE, 0, "", value, kind, message, task.incomplete, confidence, 0)
+        self._close(task, end, now)
 
     def _close(self, task: Task, end: End, now: Now) -> None:
         if task.steps is not None and task.steps.mail:

@@ -25,6 +25,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from mesh.definitions.limits import UNDECODABLE
 from mesh.definitions.replay_rules import Rule
 from protocols.errors import Refused
 from protocols.machine import Now
@@ -51,12 +52,22 @@ _NOTHING_SHARED = (NIL, msgspec.Raw(msgspec.msgpack.encode(([], []))))
 
 def needed_version(task: Task) -> int:
     """Return the mesh version that a worker must support to read a workflow's history."""
-    if task.steps is None or not task.steps.by_place:
+    if task.steps is None:
         return 0
+    if not task.steps.by_place:
+        return Rule.GAPS.since if _carries_gaps(task.steps.state) else 0
     undo = task.steps.by_place.get(UNDO)
     # Even a run from before that rule must skip what it shares with a later fork.
     must_skip = undo is not None and undo.value not in _NOTHING_SHARED
     return max(task.envelope.mesh_version, Rule.SHARED_UNDO.since if must_skip else 0)
+
+
+def _carries_gaps(state: msgspec.Raw) -> bool:
+    """Return whether the state of `go_on` has a sixth element, which an older worker misreads."""
+    try:
+        return state != NIL and len(msgspec.msgpack.decode(state, type=list[msgspec.Raw])) > 5
+    except UNDECODABLE:
+        return False
 
 
 class Versions(Part):

@@ -366,6 +366,8 @@ class ChainRows:
         else:
             is_orphan = bool(task.envelope.parent) and not has_caller
             has_failed = is_orphan and task.state not in (DONE, CANCELLED)
+            if is_orphan and task.incomplete and not is_voting(task.envelope):
+                self._list_gap(task)  # No caller is left to pass it on.
         is_inside = cancelled is not None and cancelled[0] not in chains
         for chain in chains:
             if not self.close(chain, TASK, name):
@@ -411,10 +413,14 @@ class ChainRows:
     def note_incomplete(self, task: Task) -> None:
         """List a task in its posted chains' reports as done with an incomplete result.
 
-        An example is a join that ran without all its parts. Child calls and voters are not listed.
+        An example is a join that ran without all its parts. Voters are not listed, and a child is
+        listed only if it ends after its caller.
         """
-        is_listed = task.state == DONE and is_first_of_run(task)
-        for chain in chains_in(task.envelope.cause) if is_listed else ():
+        if is_first_of_run(task):
+            self._list_gap(task)
+
+    def _list_gap(self, task: Task) -> None:
+        for chain in chains_in(task.envelope.cause) if task.state == DONE else ():
             if self.get(chain) is not None:
                 row = detail_key(chain, INCOMPLETE + task.id.encode())
                 self._rows.changes[row] = encode(_gap_of(task))

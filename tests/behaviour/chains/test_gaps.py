@@ -12,6 +12,7 @@ from mesh.runtime.access.chains import shown
 from mesh.testing import LocalMesh, replay
 from mesh.web.chain_rows import incomplete_of
 from protocols.chains import answers
+from tests.support.tasks.earlier_runs import runs_begin_in
 
 agent = Agent("scans")
 runs = Counter()
@@ -57,8 +58,8 @@ async def volume(ctx: Context, page: int) -> list:
 @agent.on("scans/", strict=True)
 async def transcribe(ctx: Context, key: str, value: int) -> None:
     await ctx.call(read, page=value)
-    if value > 1:
-        ctx.missing.extend(each.missing for each in ctx.gaps)
+    if value == 1:
+        ctx.accept_gaps()
     await ctx.publish("texts", {"page": value})
 
 
@@ -85,7 +86,7 @@ def test_a_caller_is_warned_once_and_reads_the_same_gaps_after_a_restart():
         (question,) = mesh.questions()
         mesh.answer(question["id"], "yes")
         end = handle.outcome()
-        assert (question["about"], end.value, end.incomplete) == (gaps, gaps, False)
+        assert (question["about"], end.value, end.incomplete) == (gaps, gaps, True)
         assert ["a result of read is incomplete" in each for each in end.warnings] == [True]
         replay(mesh.client.export(handle.id), agent)
 
@@ -93,7 +94,7 @@ def test_a_caller_is_warned_once_and_reads_the_same_gaps_after_a_restart():
 def test_a_plain_skill_logs_the_gap(mesh):
     before = len(mesh.logs)
     end = mesh.client.submit("chapter", page=7).outcome()
-    assert (end.value, end.incomplete) == ([["read", "page 7 is torn"]], False)
+    assert (end.value, end.incomplete) == ([["read", "page 7 is torn"]], True)
     assert [it.level for it in mesh.logs[before:] if "is incomplete" in it.text] == ["warning"]
 
 
@@ -113,10 +114,11 @@ async def summary(ctx: Context, accepts: bool) -> None:
 
 
 @pytest.mark.parametrize(("accepts", "times"), [(False, 2), (True, 1)])
-def test_a_handler_that_accepts_gaps_is_cached_and_any_other_is_told_why_not(mesh, accepts, times):
-    first = mesh.client.submit("summary", accepts=accepts)
-    first.result()
-    mesh.client.call("summary", accepts=accepts)
+def test_above_an_earlier_run_only_a_handler_that_accepts_gaps_is_cached(mesh, accepts, times):
+    with runs_begin_in(14):  # `between` does not mark its result then.
+        first = mesh.client.submit("summary", accepts=accepts)
+        first.result()
+        mesh.client.call("summary", accepts=accepts)
     told = ["accept_gaps" in each for each in mesh.client.task(first.id)["warnings"]]
     assert (runs["summary", accepts], told) == (times, [] if accepts else [True])
 
@@ -125,7 +127,7 @@ def test_a_report_lists_the_reactions_and_deliveries_that_are_incomplete(mesh, c
     report = mesh.client.board.post({f"scans/{page}": page for page in (1, 2, 3)}).wait(timeout=60)
     listed = sorted((each.name, each.key) for each in report.incomplete)
     assert listed == [("index", "texts"), ("transcribe", "scans/3")]
-    assert (report.is_complete, report.failed_children) == (True, [])
+    assert (report.is_complete, report.failed_children) == (False, [])
     assert all(mesh.client.task(each.task)["incomplete"] for each in report.incomplete)
     _print(report, as_json=False)
     assert "incomplete  transcribe for scans/3 (task " in capsys.readouterr().out

@@ -106,6 +106,12 @@ async def debate(ctx: Context, how: dict, when: dict | None = None, deadline: fl
     return await ctx.combine([], Deliberate(**how, rounds=2, escalate=escalate))
 
 
+@agent.workflow
+async def tallied(ctx: Context, how: dict) -> list:
+    tally = await ctx.tally([], Deliberate(**how))
+    return [tally.choice, tally.decided_by, tally.rounds]
+
+
 @pytest.fixture(scope="module")
 def mesh():
     with LocalMesh(agents=agent, seed=1) as made:
@@ -166,6 +172,31 @@ def test_a_failed_debater_drops_out_and_is_named(mesh, lost):
     assert handle.outcome().incomplete
     assert f"the debater {lost} from round 1" in str(mesh.client.task(handle.id))
     assert [step["label"] for step in mesh.client.why(handle.id)["journal"]].count(lost) == 1
+
+
+@pytest.mark.parametrize(("judge", "by"), [(None, "vote"), ("sure", "judge")])
+def test_those_who_are_left_reach_no_agreement(mesh, judge, by):
+    how = {"agents": ["broken", "sure", "sure"], "judge": judge}
+    end = mesh.client.submit("tallied", how=how).outcome()
+    assert (end.value, end.incomplete) == (["hold", by, 1], True)
+    assert [
+        f"no agreement, because it has lost broken, so a {by}" in it for it in end.warnings
+    ] == [True]
+
+
+@pytest.mark.parametrize("how", [{}, {"judge": "sure"}])
+def test_a_debate_that_has_lost_a_member_asks_its_person(mesh, how):
+    handle = mesh.client.submit("debate", how={"agents": ["broken", "unsure"]} | how, when={})
+    question = answer(mesh, "1: unsure: ship")
+    assert "has lost broken" in question["question"]
+    assert (question["about"]["missing"], handle.result()) == (["broken"], "ship")
+
+
+def test_an_earlier_run_agrees_without_a_lost_member(mesh):
+    with runs_begin_in(14):
+        handle = mesh.client.submit("tallied", how={"agents": ["broken", "sure"], "escalate": True})
+        assert handle.result(60) == ["hold", "agreement", 1]
+    replay(mesh.client.export(handle.id), agent)
 
 
 def test_too_few_debaters_fail_the_run_and_a_redrive_asks_them_all_again(mesh):

@@ -110,9 +110,11 @@ class _Day:
         if report.is_at_rest:
             begun = frozenset(self._diary.begun)
             incomplete = frozenset(each.task for each in getattr(report, "incomplete", ()))
-            self._diary.reports.append(
-                Report(edit, report.is_complete, report.superseded, begun, incomplete)
+            # The judge holds a chain with gaps to all that a complete one promises.
+            is_whole = report.is_complete or (
+                report.state == "done" and not (report.superseded or report.missed or report.is_cut)
             )
+            self._diary.reports.append(Report(edit, is_whole, report.superseded, begun, incomplete))
         return report
 
     def strike(self, fault: Fault):

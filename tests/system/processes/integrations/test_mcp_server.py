@@ -6,8 +6,7 @@ from urllib.parse import urlsplit
 import anyio
 import pytest
 
-from tests.support.processes.rig import PATIENCE_S, local_mesh, until
-from tests.system.processes.integrations.mcp_client import (
+from tests.support.frameworks.mcp_client import (
     MODES,
     OFFICE,
     connect,
@@ -19,6 +18,7 @@ from tests.system.processes.integrations.mcp_client import (
     unknown,
     value,
 )
+from tests.support.processes.rig import PATIENCE_S, local_mesh, until
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,7 @@ import pytest
 
 from mesh import AsyncClient
 from mesh.client.pool import ClientPool
-from tests.support.processes.rig import PATIENCE_S, local_mesh, until
-from tests.system.processes.integrations.mcp_client import (
+from tests.support.frameworks.mcp_client import (
     MODES,
     OFFICE,
     connect,
@@ -22,6 +21,7 @@ from tests.system.processes.integrations.mcp_client import (
     unknown,
     value,
 )
+from tests.support.processes.rig import PATIENCE_S, local_mesh, until
 
 ACCEPT = {"accept": "application/json, text/event-stream"}
 PING = {"jsonrpc": "2.0", "id": 1, "method": "ping"}

@@ -8,10 +8,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from tests.support.gateway import serving
-from tests.support.processes.commands import git, repository
-from tests.support.processes.rig import local_mesh, until
-from tests.system.processes.integrations.mcp_client import (
+from tests.support.frameworks.mcp_client import (
     connect,
     error,
     on_asyncio,
@@ -21,6 +18,9 @@ from tests.system.processes.integrations.mcp_client import (
     unknown,
     value,
 )
+from tests.support.gateway import serving
+from tests.support.processes.commands import git, repository
+from tests.support.processes.rig import local_mesh, until
 
 ALL = "work,board,locks,votes,questions"
 RUN_TOOLS = {"status", "answer", "cancel"}

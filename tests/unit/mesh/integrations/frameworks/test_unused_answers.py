@@ -454,3 +454,44 @@ def test_a_run_that_goes_on_without_a_tool_is_incomplete_also_after_a_replay(run
         outcome = mesh.client.options(budget={"tokens": 150_000}).submit("claim").outcome(900)
     assert (outcome.state, outcome.incomplete) == ("done", True)
     assert ["because the budget was spent" in each for each in outcome.warnings] == [True]
+
+
+async def look_up(input: str) -> str:
+    """Looks a claim up."""
+    return await current_context().call("archive")
+
+
+def sdk_that_looks_up():
+    tools = [agents.function_tool(look_up)]
+    return run_agent(agents.Agent(name="desk", model="gpt-4o-mini", tools=tools), "go")
+
+
+def graph_that_looks_up():
+    message = AIMessage("", tool_calls=[CALL | {"name": "look_up", "args": {"input": ""}}])
+    return run_graph(chain(ToolNode([look_up]), saver=MeshSaver()), {"messages": [message]})
+
+
+def pydantic_that_looks_up():
+    how = {"tools": [look_up], "capabilities": [MeshDurability()]}
+    return pydantic_ai.Agent("openai:gpt-4o-mini", name="desk", **how).run("go")
+
+
+@pytest.mark.parametrize("run", [sdk_that_looks_up, graph_that_looks_up, pydantic_that_looks_up])
+def test_the_gap_of_a_call_in_a_tool_reaches_the_run_also_after_a_replay(run):
+    agent = Agent("desk")
+
+    @agent.skill
+    async def archive(ctx: Context) -> str:
+        ctx.missing.append("last year")
+        return "found"
+
+    @agent.workflow
+    async def claim(ctx: Context) -> list:
+        await run()
+        await ctx.sleep(600)
+        return [ctx.attempt > 1, *[gap.missing for gap in ctx.gaps]]
+
+    model = ScriptedModel(lambda it: "done" if it.results else ToolCall("look_up", {"input": "a"}))
+    with LocalMesh(peers=1, agents=agent, model=model, seed=1) as mesh:
+        outcome = mesh.client.submit("claim").outcome(900)
+    assert (outcome.value, outcome.incomplete) == ([True, "last year"], True)

@@ -27,6 +27,16 @@ def test_the_version_of_an_older_worker_s_history_survives_a_failover_until_it_c
         assert (job.workflow.mesh_version, job.workflow.needed_version) == (version, 0)
 
 
+def test_a_state_that_carries_gaps_needs_a_worker_that_knows_them():
+    made = founded(hanging, hosted=((workflow(), 8),))
+    (task,) = made.submit("w", spec("flow", key="k"))
+    worker, job = made.running(task)
+    state = raw([1, None, task, "", 0, ["a page"]])
+    worker.end((job.leader, task, job.attempt), Outcome(task, job.attempt, "anew", state, 1000))
+    made.run(SECOND_NS)
+    assert made.running(task)[1].workflow.needed_version == 15
+
+
 def test_a_run_waits_for_a_worker_that_can_read_its_history_however_long_that_takes():
     made, handler = begin(workflow())
     handler.keep(note("1"))
