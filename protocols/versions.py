@@ -50,6 +50,7 @@ INTRODUCED: dict[str, int] = {
     "board.ask-retired": 15,
     "board.retired": 15,
     "board.floor-raised": 15,
+    "voting.request-4": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

@@ -12,8 +12,6 @@ import msgspec
 
 from mesh.agent.context import counting
 from mesh.agent.current import current_context
-from mesh.definitions import equal_answers
-from mesh.definitions.replay_rules import Rule
 from mesh.local.ipc import value_encoding
 
 T = TypeVar("T")
@@ -72,10 +70,7 @@ def same_answer(one: object, other: object) -> bool:
     """
     ctx = current_context()
     plain = [value_encoding.made_plain(each) for each in (one, other)]
-    is_earlier = ctx is not None and not ctx._follows(Rule.SPELLING)  # noqa: SLF001
-    first, second = (
-        map(equal_answers.answer_key, plain) if is_earlier else counting.keys_among(plain)
-    )
+    first, second = counting.keys_among(plain, lambda it: ctx is None or ctx._follows(it))  # noqa: SLF001
     return first == second
 
 

@@ -45,22 +45,30 @@ class WantedVote(Struct, forbid_unknown_fields=True):
             "vote. False counts all answers, and so trusts whatever they share."
         ),
     ] = UNSET
+    on: Annotated[
+        str, Meta(description="The one field of the answers to compare. By default, all of them.")
+    ] = ""
 
     async def hold(self, client: AsyncClient) -> Decision:
         """Holds the vote. It is given up after twice `close` and a minute, even in the queue."""
         return await client.decide(
             self.skill, self.input, options=self.options, rule=self.rule, voters=self.voters,
             close=self.close, deadline=2 * self.close + 60,
-            independent=None if self.independent is UNSET else self.independent,
+            independent=None if self.independent is UNSET else self.independent, on=self.on or None,
         )  # fmt: skip
 
 
 class CastVote(Struct):
-    """One voter's answer, in the form in which answers were compared."""
+    """One voter's answer, in the form in which answers were compared, and the agent that gave it.
+
+    In a vote `on` one field, `whole` has all fields of the answer.
+    """
 
     peer: str
+    agent: str
     answer: Any
     abstains: bool
+    whole: Any = UNSET
 
 
 class VoteResult(Struct):
@@ -89,7 +97,11 @@ def result_of(decision: Decision) -> VoteResult:
     """Returns what a caller needs of a decision, without its certificate."""
     told = {name: getattr(decision, name) for name in {*VoteResult.__struct_fields__} - {"choice"}}
     told["choice"] = decision.choice if decision.status in WON else None
-    return msgspec.convert(told, VoteResult, from_attributes=True)
+    told["votes"] = [
+        CastVote(it.peer, it.agent, it.answer, it.abstains, it.whole if decision.on else UNSET)
+        for it in decision.votes
+    ]
+    return VoteResult(**told)
 
 
 class OpenVotes:

@@ -141,7 +141,7 @@ def make_machines(
             gossip.may_hold_replicas,
         ),
         board,
-        Ballots(keyring, root, boot, gossip.overlay),
+        Ballots(keyring, root, boot, gossip.overlay, version),
         Log(keyring, credential, root, boot, log_clock),
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, partitions.majority, lags),

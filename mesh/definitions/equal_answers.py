@@ -14,7 +14,9 @@ Two texts are the same where people would call them that. They differ only in
 Everything else counts: signs, digits, superscripts, fractions, ligatures, accents. A unit behind a
 number keeps its case where that tells two units apart: 5 mW and 5 MW.
 
-Certificates name this rule as ``text-2``, so `same_text` must never change its results.
+Certificates name this rule as ``text-2``. Unless a vote has options, a word that has a digit keeps
+its case as well, because it may be an address or an id. A word is whatever stands between blanks.
+Certificates name that rule as ``text-3``. So `same_text` must never change its results.
 
 Invariants:
     one-form: the form of a text's form is that form.
@@ -42,6 +44,8 @@ _SIGNS = str.maketrans(
 _UNIT = re.compile(r"(?<![^\W_])(\d[\d.,]*[^\S\n]?)([^\W\d_]{1,3}(?![^\W_]))?")
 """A number that is no part of a word, and a word of up to three letters behind it. A number without
 one matches too, or a long list of numbers would take quadratic time."""
+_ID = re.compile(r"(?<!\S)[^\s\d]*+\d\S*")
+"""A word that has a digit."""
 _NO_STOP_BEHIND = f"{STOPS}…/\\"
 _CAPITALISED = re.compile(r"(?<![^\W\d_])(?!M[a-z]\b|[A-Z]b\b)[A-Z][a-z]{1,2}\b")
 """A short word whose first capital tells no units apart, as in 3 May and 5 Kg, but not Mg or Gb."""
@@ -77,6 +81,12 @@ def caseless_key(answer: object) -> Hashable:
     if isinstance(answer, str):
         return "".join(map(_small, str(answer_key(answer))))
     return _form(answer, lambda text: "".join(map(_small, same_text(text))))
+
+
+def ids_in(answer: object) -> tuple[str, ...]:
+    """Return the words of an answer that have a digit, in the case that they were given in."""
+    forms = (same_text(text, keeps_ids=True) for text in _texts(answer))
+    return tuple([word for form in forms for word in _ID.findall(form)])
 
 
 def have_different_units(answers: Iterable[object]) -> bool:
@@ -133,9 +143,12 @@ def is_blank(answer: object) -> bool:
     return answer is None
 
 
-def same_text(text: str) -> str:
-    """Return the one form of all texts that are the same."""
-    plain = _without_case(_plain(text))
+def same_text(text: str, *, keeps_ids: bool = False) -> str:
+    """Return the one form of all texts that are the same. `keeps_ids` is for ``text-3``."""
+    cased = _plain(text)
+    plain = _without_case(cased)
+    if keeps_ids and plain != cased:  # Each letter has stayed in its place.
+        plain = _ID.sub(lambda word: cased[word.start() : word.end()], plain)
     if len(plain) > 1 and plain[-1] in STOPS and not _is_no_end(plain[-2]):
         plain = plain[:-1]
     return unicodedata.normalize("NFC", plain)

@@ -121,6 +121,10 @@ class Rule(Enum):
 
     GAPS = 15
     """What uses an incomplete result is incomplete, and an agreement needs every debater."""
+    CASED_IDS = 15
+    """Case matters in a word that has a digit, in a tally and in a vote without options."""
+    VOTERS_AGENTS = 15
+    """The votes of a decision are encoded with their `agent`."""
 
     since: int
 

@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
+from types import NoneType
 from typing import Any, TypedDict
 
 import msgspec
@@ -53,6 +54,7 @@ class Choices(TypedDict, total=False):
     close: Duration | None
     deadline: Duration | None
     independent: bool | None
+    on: str | None
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,9 +63,9 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         peer: The voter's name, or its id if the name is not known.
         id: The voter's peer id.
-        answer: The result of the skill at this voter, in the normalised form in which answers were
-            compared. It is None if the voter abstained or contradicted itself. An invalid answer
-            is as the voter gave it.
+        answer: The result of the skill at this voter, or its field ``on``, in the normalised form
+            in which answers were compared. It is None if the voter abstained or contradicted
+            itself. An invalid answer is as the voter gave it.
         confidence: The confidence that the voter reported, from 0 to 1, or None. It does not affect
             the weight of the vote.
         abstains: Whether the voter had no answer.
@@ -77,6 +79,32 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     confidence: float | None = None
     abstains: bool = False
     contradicts: list[Any] = []
+    _agent: str | UnsetType = msgspec.field(default=UNSET, name="agent")
+    _whole: Any = msgspec.field(default=UNSET, name="whole")
+    __mesh_added_fields__ = ("_agent", "_whole")
+
+    def __repr__(self) -> str:
+        return _repr(self)
+
+    @property
+    def agent(self) -> str:
+        """The name of the agent that has answered, as the voter has signed it, or ""."""
+        return "" if self._agent is UNSET else self._agent
+
+    @property
+    def whole(self) -> Any:
+        """In a vote with ``on=``, the whole result as the voter gave it. Otherwise `answer`.
+
+        The longest fields of a result of more than 4 KiB are shortened, and end with their size.
+        It is None if the certificate lacks the result, or if that belies the vote.
+        """
+        return self.answer if self._whole is UNSET else self._whole
+
+
+def _repr(struct: msgspec.Struct) -> str:
+    fields = zip(struct.__struct_encode_fields__, msgspec.structs.astuple(struct), strict=True)
+    shown = ", ".join(f"{name}={it!r}" for name, it in fields if it is not UNSET)
+    return f"{type(struct).__name__}({shown})"
 
 
 class LookAlikes(msgspec.Struct, frozen=True, kw_only=True):
@@ -143,11 +171,11 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     _relies_on: list[str] | UnsetType = msgspec.field(default=UNSET, name="relies_on")
     _why: str | UnsetType = msgspec.field(default=UNSET, name="why")
     _leading: Any = msgspec.field(default=UNSET, name="leading")
-    __mesh_added_fields__ = tuple(f"_{name}" for name in (*_ADDED, "leading"))
+    _on: str | UnsetType = msgspec.field(default=UNSET, name="on")
+    __mesh_added_fields__ = tuple(f"_{name}" for name in (*_ADDED, "leading", "on"))
 
     def __repr__(self) -> str:
-        fields = zip(self.__struct_encode_fields__, msgspec.structs.astuple(self), strict=True)
-        return f"Decision({', '.join(f'{name}={it!r}' for name, it in fields if it is not UNSET)})"
+        return _repr(self)
 
     def __bool__(self) -> bool:
         """Raises `TypeError`, because ``if decision:`` would be true whatever the outcome."""
@@ -235,6 +263,11 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return "" if self._why is UNSET else self._why
 
     @property
+    def on(self) -> str | None:
+        """The field of the answers that the vote was on, or None if it compared all of them."""
+        return None if self._on is UNSET else self._on
+
+    @property
     def is_certified(self) -> bool:
         """Whether the outcome is certified, so that dishonest voters cannot have changed it.
 
@@ -313,10 +346,25 @@ def in_form_of(decision: Decision, mesh_version: int) -> Decision:
     """
     if not Rule.WINNERS.holds_in(mesh_version):
         decision = msgspec.structs.replace(decision, _choice=decision.leading, _leading=UNSET)
+    if decision.on is None and not Rule.VOTERS_AGENTS.holds_in(mesh_version):
+        decision = msgspec.structs.replace(
+            decision, votes=_unnamed(decision.votes), dissent=_unnamed(decision.dissent),
+            _invalid=UNSET if decision._invalid is UNSET else _unnamed(decision.invalid),  # noqa: SLF001
+        )  # fmt: skip
     later = [name for name, rule in _ADDED.items() if not rule.holds_in(mesh_version)]
     earlier = msgspec.structs.replace(decision, **{f"_{name}": UNSET for name in later})
     vars(earlier).update({name: getattr(decision, name) for name in later})
     return earlier
+
+
+def _unnamed(votes: Iterable[Vote]) -> list[Vote]:
+    return [msgspec.structs.replace(vote, _agent=UNSET) for vote in votes]
+
+
+def with_caseless_ids(ballot: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the argument by which a run from before `Rule.CASED_IDS` compares as it began to."""
+    is_text = ballot["compare"] in ("", "text") and ballot["rule"] != "median"
+    return {"compare": "text-2"} if is_text else {}
 
 
 def timing(
@@ -355,13 +403,17 @@ def wanted(
     close: Duration | None = None,
     deadline: Duration | None = None,
     independent: bool | None = None,
+    on: str | None = None,
 ) -> dict[str, Any]:
     """Return the arguments of the request ``decide``.
 
     Raises:
-        TypeError: neither a skill's name nor a decorated function.
-        ValueError: a number of voters or a duration out of range.
+        TypeError: neither a skill's name nor a decorated function, or `on` is no text.
+        ValueError: a number of voters or a duration out of range, or `on` is empty.
     """
+    if on == "" or type(on) not in (str, NoneType):
+        error = ValueError if on == "" else TypeError
+        raise error(f'on= takes the name of one field, such as "verdict", not {on!r}')
     if (voters or 0) < 0:
         raise ValueError("voters must not be below zero")
     close_s = checked_seconds("close", close or 0) or CLOSE_S
@@ -381,4 +433,6 @@ def wanted(
     }
     if independent is None or independent:  # Other votes keep their fingerprints.
         arguments["independent"] = True
+    if on is not None:
+        arguments["on"] = on
     return arguments

@@ -131,13 +131,15 @@ def put(ballot: Mapping[str, Any], votes: Iterable[Vote], why: str, asked: str) 
     """
     name = ballot["skill"]
     said = [{"peer": vote.peer, "answer": vote.answer, "confidence": vote.confidence}
+            | ({"agent": vote.agent, "whole": vote.whole} if "on" in ballot else {})
             for vote in votes if not vote.abstains]  # fmt: skip
     choices = list(ballot["options"])
     schema = {"enum": choices} if choices else _schema_of(each["answer"] for each in said)
     texts = tuple(each for each in choices if isinstance(each, str))
     if len(texts) != len(choices) or len(texts) > OPTIONS_LIMIT:
         texts = ()
-    text = asked or f"{name}: what is the answer? People are asked, for {why}."
+    wanted = ballot.get("on", "answer")
+    text = asked or f"{name}: what is the {wanted}? People are asked, for {why}."
     return Put(
         text, texts, schema, {"skill": name, "input": ballot["input"], "why": why, "votes": said}
     )

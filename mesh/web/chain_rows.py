@@ -9,6 +9,7 @@ from mesh.local.messages import INCOMPLETE
 from mesh.local.requests.chain_trace import Row, parents_of
 from mesh.local.wording import traces
 from mesh.local.wording.bids import figures_of
+from mesh.local.wording.votes import voter_name
 from mesh.web.widgets import badge, decision_url, run_url, tone_of
 from mesh.web.wording import amounts, compact, counted, error_of, line, literal
 
@@ -123,7 +124,7 @@ def _vote(vote: Row) -> Row:
         "choice": "" if vote["status"] != "certified" else line(literal(vote["choice"])),
         "voters": [
             {
-                "peer": each["peer"],
+                "peer": voter_name(each["peer"], each.get("agent")),
                 "tone": "good" if each["stance"] == "agrees" else tone_of(each["stance"]),
                 "said": _said(each),
             }

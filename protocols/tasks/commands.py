@@ -249,6 +249,13 @@ class JobsGiven(msgspec.Struct, frozen=True):
     source: bytes
 
 
+class SeatVoter(msgspec.Struct, frozen=True):
+    """Name the place among a ballot's voters by which this peer chooses an agent for its task."""
+
+    task: str
+    place: int
+
+
 class JobParked(msgspec.Struct, frozen=True):
     """An attempt here gives up its slot to wait for a child (`waiting`), or wants the slot back."""
 

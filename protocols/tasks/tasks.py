@@ -596,6 +596,14 @@ class Tasks(Generic[F]):
         waiting = self._leader.kept_calls.waiting(self._worker.started())
         return [(voter.key, (call.pool.skill, call.pool.version)) for voter, call in waiting]
 
+    def voter_agent(self, task: str) -> str:
+        """Return the name of the agent that answers for this peer in a voter's task, or ""."""
+        return self._worker.voters.name_for(task)
+
+    def is_voter_agent_busy(self, task: str, skill: str, version: str) -> bool:
+        """Return whether the one of several agents that a voter's task needs has no free slot."""
+        return self._worker.voters.is_waiting(task, self._worker.fitting(skill, version, ()))
+
     def voter_above(self, task: str) -> Task | None:
         """Return the unfinished voter task at the root of a local task's run. Do not modify it."""
         found = self._store.tasks.get(task)
@@ -868,6 +876,7 @@ class Tasks(Generic[F]):
         commands.BringJobs: _on_bring,
         commands.RefusedJobEnded: _on_refused_job,
         commands.JobsGiven: lambda self, command, now: self._worker.given(command),
+        commands.SeatVoter: lambda self, it, now: self._worker.voters.seat(it.task, it.place),
         commands.JobParked: lambda self, command, now: self._worker.parked(command),
         commands.DebuggerPaused: lambda self, command, now: self._worker.debugged(command, now),
         commands.JobsDelayed: lambda self, command, now: self._worker.delayed(command),

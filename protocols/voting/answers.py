@@ -17,7 +17,11 @@ The last three may hide an objection, so they count like voters who were left ou
 Under a `Request3`, a voter that has relied on other parties (`protocols/sources.py`) signs them in
 the same field: the choice's length in one byte, the choice padded with zeros to 64 bytes, and the
 encoded sources. No plain choice is that long. So the formats of sets, records and evidence are the
-same in all versions, and an answer of a voter's own agents is no larger than before.
+same in all versions.
+
+Under a `Request4`, a voter also signs the name of its agent. It sets the top bit of that first
+byte, and puts the name's length and the name before the sources, if it has any. In a ballot on one
+field, the hash behind a vote is that of the whole answer, and it may follow a number too.
 """
 
 import itertools
@@ -30,7 +34,7 @@ from mesh.definitions.limits import UNDECODABLE
 from protocols.identity import Keyring
 from protocols.sources import SOURCES_BYTES, SOURCES_LIMIT, Sources, SourcesField, merged
 from protocols.voting.normalising import NUMBERS, is_number
-from protocols.voting.requests import Request, Request2, Request3
+from protocols.voting.requests import Request, Request2, Request3, Request4, field_of
 from protocols.voting.rules import NO_CHOICE, Tally, parse_rule, tally
 from protocols.wire import CountField, Message, SignatureField, encode
 
@@ -45,7 +49,11 @@ CONFIDENCE_MOST = 1_000
 ELECTORS_LIMIT = 31
 PLAIN_BYTES = 2 * CHOICE_BYTES
 """The longest choice without sources."""
-CHOICE_LIMIT = PLAIN_BYTES + 4 + SOURCES_BYTES + 2 * SOURCES_LIMIT
+AGENT_BYTES = 128
+"""The longest name of an agent, in UTF-8."""
+NAMES_AGENT = 0x80
+"""The bit of a packed choice's first byte which says that an agent's name follows the choice."""
+CHOICE_LIMIT = PLAIN_BYTES + 5 + AGENT_BYTES + SOURCES_BYTES + 2 * SOURCES_LIMIT
 SET_LIMIT = ELECTORS_LIMIT * 2 * (CHOICE_LIMIT + 96)
 """The most bytes of an encoded set, with the lot of a panel."""
 
@@ -71,17 +79,30 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
 
     @property
     def plain(self) -> bytes:
-        """The signed choice without the sources that may be packed into it."""
+        """The signed choice without the agent and the sources that may be packed into it."""
         signed = self.choice
-        return signed if len(signed) <= PLAIN_BYTES else signed[1 : 1 + min(signed[0], PLAIN_BYTES)]
+        if len(signed) <= PLAIN_BYTES:
+            return signed
+        return signed[1 : 1 + PLAIN_BYTES][: signed[0] & ~NAMES_AGENT]
+
+    @property
+    def agent(self) -> str:
+        """The name of the agent that gave the answer, or "" if the voter has not signed one."""
+        rest = self.choice[1 + PLAIN_BYTES :]
+        if not (rest and self.choice[0] & NAMES_AGENT):
+            return ""
+        return rest[1 : 1 + rest[0]].decode(errors="replace")
 
     @property
     def sources(self) -> Sources:
         """The parties on which the voter has relied. `is_choice` refuses malformed ones."""
-        if len(self.choice) <= PLAIN_BYTES:
+        rest = self.choice[1 + PLAIN_BYTES :]
+        if rest and self.choice[0] & NAMES_AGENT:
+            rest = rest[1 + rest[0] :]
+        if not rest:
             return ()
         try:
-            found: Sources = _sources_decoder.decode(self.choice[1 + PLAIN_BYTES :])
+            found: Sources = _sources_decoder.decode(rest)
         except UNDECODABLE:
             return ()
         return found
@@ -94,11 +115,9 @@ class SignedAnswer(msgspec.Struct, frozen=True, array_like=True, order=True, gc=
     @property
     def vote(self) -> bytes:
         """The choice that this answer supports; `NO_CHOICE` if it abstains or has failed."""
-        if len(self.choice) in (CHOICE_BYTES, PLAIN_BYTES):
-            return self.choice[:CHOICE_BYTES]
         plain = self.plain
-        is_none = plain[:-CHOICE_BYTES] == INVALID or plain in (UNANSWERED, UNAVAILABLE)
-        return NO_CHOICE if is_none else plain[:CHOICE_BYTES]
+        vote = plain[:-CHOICE_BYTES] or plain
+        return NO_CHOICE if vote == INVALID != plain or plain in (UNANSWERED, UNAVAILABLE) else vote
 
     @property
     def given(self) -> bytes:
@@ -140,11 +159,16 @@ _decoder = msgspec.msgpack.Decoder(
 _sources_decoder = msgspec.msgpack.Decoder(SourcesField)
 
 
-def with_sources(choice: bytes, sources: Sources) -> bytes:
-    """Pack a choice and the sources that it relies on into the bytes that the voter signs."""
-    if not sources:
+def with_sources(choice: bytes, sources: Sources, agent: str = "") -> bytes:
+    """Pack a choice, the sources that it relies on and its agent into the bytes that are signed."""
+    if not (sources or agent):
         return choice
-    return bytes((len(choice),)) + choice.ljust(PLAIN_BYTES, b"\0") + encode(merged(sources))
+    if len(name := agent.encode()) > AGENT_BYTES:
+        name = f"{name[: AGENT_BYTES - 3].decode(errors='ignore')}…".encode()
+    packed = bytes((len(choice) | (NAMES_AGENT if name else 0),)) + choice.ljust(PLAIN_BYTES, b"\0")
+    if name:
+        packed += bytes((len(name),)) + name
+    return packed + encode(merged(sources)) if sources else packed
 
 
 def sign_answer(
@@ -166,16 +190,17 @@ def is_signed(
 def is_choice(request: Request, answer: SignedAnswer) -> bool:
     """Return whether an answer has one of the forms that a request allows."""
     plain, vote = answer.plain, answer.vote
-    if plain != answer.choice and not (
-        isinstance(request, Request3) and with_sources(plain, answer.sources) == answer.choice
-    ):
-        return False
+    if plain != answer.choice:
+        agent = answer.agent if isinstance(request, Request4) else ""
+        is_packed = with_sources(plain, answer.sources, agent) == answer.choice
+        if not (is_packed and isinstance(request, Request3)):
+            return False
     if vote != plain and not isinstance(request, Request2):
         return False
     if vote == NO_CHOICE:
         return answer.confidence == UNSTATED
     if request.folding in NUMBERS:
-        return is_number(plain, request.folding)
+        return is_number(vote if field_of(request) else plain, request.folding)
     return len(plain) in (CHOICE_BYTES, PLAIN_BYTES)
 
 

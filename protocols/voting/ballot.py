@@ -77,7 +77,7 @@ from protocols.voting.messages import AnswerShown, Question, Queued, Want
 from protocols.voting.panels import LOT_BYTES, panel_of
 from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import BallotRecord, CastRecord
-from protocols.voting.requests import Request, Request2, Request3, ballot_id
+from protocols.voting.requests import Request, Request2, Request3, Request4, ballot_id
 from protocols.voting.rules import NO_CHOICE, Rule, Tally, is_certain, is_lost, parse_rule
 from protocols.voting.simplex import RESEND_MOST_NS, Leaders
 from protocols.voting.votes import Proof
@@ -443,9 +443,10 @@ class Ballot:
             request, question = self.request, self.asked.question
             times = left_ms, self._extension_ns // MILLISECOND_NS
             is_independent = isinstance(request, requests.Request3) and request.is_independent
+            assert self.seat is not None, "a voter has a seat"
             job = commands.AskVoter(
                 self.id, request.skill, request.version, question, *times, self.asked.origin,
-                is_independent,
+                is_independent, sorted(self.voters).index(self.seat),
             )  # fmt: skip
             self._out.perform(job)
 
@@ -456,7 +457,9 @@ class Ballot:
         confidence = command.confidence // MILLIONTHS if stated else UNSTATED
         if isinstance(self.request, Request3):
             own = of_peers(self._keyring.peer)
-            choice = with_sources(choice, tuple([it for it in command.sources if it not in own]))
+            others = tuple([it for it in command.sources if it not in own])
+            agent = command.agent if isinstance(self.request, Request4) else ""
+            choice = with_sources(choice, others, agent)
         answer = sign_answer(self._keyring, self.request.epoch, self.id, choice, confidence)
         record = CastRecord(self.id, answer, text, given)
         self._write_down(record)
@@ -734,8 +737,9 @@ class Ballot:
         said = [answer for known in self.answered.values() for answer in known]
         if not said:
             return True
-        is_same = len(said) == len(self.answered) and len({it.choice for it in said}) == 1
-        return is_same and said[0].vote != NO_CHOICE and not said[0].sources
+        votes = {it.vote for it in said}
+        is_same = len(said) == len(self.answered) and len(votes) == 1
+        return is_same and NO_CHOICE not in votes and not any(it.sources for it in said)
 
     def _is_lost(self, answers: AnswerSet) -> bool:
         """Return whether no choice can win with these answers, whatever the others answer."""
@@ -830,9 +834,9 @@ class PassingOn:
 
 
 def question_of(
-    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring
+    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, is_fourth: bool = True
 ) -> tuple[Question, Request]:
-    """Build and sign a ballot's question.
+    """Build and sign a ballot's question, with the fourth version of the request or the third.
 
     Raises:
         Refused: TooLarge, or InvalidBallot.
@@ -851,7 +855,10 @@ def question_of(
             "store it as a blob, and pass the reference",
         )
     panel = command.voters if command.voters < count else 0
-    folding = normalising.newest(command.folding)
+    if command.on and not is_fourth:
+        text = "a vote on one field needs mesh version 15: run `mesh upgrade finalize`"
+        raise Refused("InvalidBallot", text)
+    folding = normalising.newest(command.folding, keeps_ids=is_fourth and not command.options)
     try:
         options = tuple(normalising.normalised(o, folding) for o in command.options)
         request = Request3(
@@ -860,6 +867,8 @@ def question_of(
             requests.options_hash(options), panel, command.close_ms, command.deadline_ms,
             command.grace_ms, command.extension_ms, command.is_independent,
         )  # fmt: skip
+        if is_fourth:
+            request = Request4(**msgspec.structs.asdict(request), on=command.on)
         fault = requests.fault_of(request) or requests.options_fault(request, options)
         # The options were checked in their plain form, and are signed as the caller spelled them.
         options = tuple(

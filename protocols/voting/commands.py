@@ -26,6 +26,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
         grace_ms, extension_ms: as in `Request2`.
         origin: what the voters' tasks inherit, which is passed on unread.
         is_independent: as in `Request3`.
+        on: as in `Request4`.
     """
 
     request: int
@@ -43,6 +44,7 @@ class OpenBallot(msgspec.Struct, frozen=True):
     extension_ms: int = 0
     origin: bytes = b""
     is_independent: bool = False
+    on: str = ""
 
 
 class CastAnswer(msgspec.Struct, frozen=True):
@@ -52,7 +54,7 @@ class CastAnswer(msgspec.Struct, frozen=True):
     `confidence` is in millionths, -1 where none was stated. Without a value, `is_invalid` says
     that the skill's result had the wrong type, and `is_cut_short` that the skill could not finish.
     `is_outage` adds that a provider's outage was the reason. `sources` are the parties that the
-    task has relied on.
+    task has relied on, and `agent` is the one that has run it.
     """
 
     ballot: bytes
@@ -63,6 +65,7 @@ class CastAnswer(msgspec.Struct, frozen=True):
     is_cut_short: bool = False
     is_outage: bool = False
     sources: Sources = ()
+    agent: str = ""
 
 
 class EraseBallots(msgspec.Struct, frozen=True):
@@ -88,7 +91,8 @@ class AskVoter(msgspec.Struct, frozen=True, gc=False):
     """A job that runs a ballot's skill on this peer's agents. It ends with a `CastAnswer`.
 
     It may be asked for again after a restart; the same ballot is the same task. Up to
-    `extension_ms` of waiting for a slot do not count towards its timeout.
+    `extension_ms` of waiting for a slot do not count towards its timeout. `place` is this voter's
+    position among the ballot's voters, in the order of the roll.
     """
 
     ballot: bytes
@@ -99,6 +103,7 @@ class AskVoter(msgspec.Struct, frozen=True, gc=False):
     extension_ms: int = 0
     origin: bytes = b""
     is_independent: bool = False
+    place: int = 0
 
 
 class AdoptElectorate(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ two answers that one of them would treat as equal are two choices.
     exact      canonical MessagePack: keys sorted, shortest forms, floats up to 2^53 that are whole
                as integers
     text-2     besides, every text in its one form, and every whole number as an integer
+    text-3     the same, but a word that has a digit keeps its case; for ballots without options
     text       what ballots of earlier versions ask for: NFKC, case folded, blanks collapsed, no
                full stop, exclamation or question mark at the end
     number-2   of a median: the number, exactly; `rules.py` orders them
@@ -15,7 +16,7 @@ two answers that one of them would treat as equal are two choices.
 The request names the folding, and so does the certificate. A folding therefore never changes, and a
 new one gets a new name. A caller that asks for ``text`` or ``number`` gets the newest (`newest`).
 
-`mesh/definitions/equal_answers.py` has the rule of ``text-2``, which handlers apply too.
+`mesh/definitions/equal_answers.py` has the rules for texts, which handlers apply too.
 
 An answer of None abstains. An empty text, one of blanks and punctuation, or a value that holds
 nothing else is not a vote either, unless it is one of the options. Nothing here interprets an
@@ -36,8 +37,8 @@ from mesh.definitions.quantities import size_text
 from protocols.voting.rules import MICRO, MICRO_BYTES, micro_choice, number_choice, number_of
 from protocols.wire import encode
 
-EXACT, TEXT_1, TEXT = "exact", "text", "text-2"
-FOLDINGS = (EXACT, TEXT_1, TEXT)
+EXACT, TEXT_1, TEXT, TEXT_WITH_IDS = "exact", "text", "text-2", "text-3"
+FOLDINGS = (EXACT, TEXT_1, TEXT, TEXT_WITH_IDS)
 NUMBER_1, NUMBER = "number", "number-2"
 NUMBERS = (NUMBER_1, NUMBER)
 ANSWER_LIMIT = 4096
@@ -45,6 +46,8 @@ ANSWER_LIMIT = 4096
 SAID_LIMIT = 4 * ANSWER_LIMIT
 """The most bytes in an answer before normalisation, which may drop blanks."""
 DEPTH_LIMIT = 32
+FIELDS_SHOWN = 200
+"""How many characters of an answer's field names an error quotes."""
 ANSWER_DOMAIN = b"stigmesh/voting.answer/1\x00"
 INTEGER_LIMIT = 2**63
 WHOLE_LIMIT = float(2**53)
@@ -59,9 +62,25 @@ class Abstention(NoAnswer):
     """The answer is None, so the voter abstains."""
 
 
-def newest(folding: str) -> str:
+def newest(folding: str, *, keeps_ids: bool) -> str:
     """Return the newest version of a text or number folding. No certificate depends on this."""
-    return {TEXT_1: TEXT, NUMBER_1: NUMBER}.get(folding, folding)
+    return {TEXT_1: TEXT_WITH_IDS if keeps_ids else TEXT, NUMBER_1: NUMBER}.get(folding, folding)
+
+
+def compared_in(answer: object, on: str) -> object:
+    """Return the part of an answer that a ballot compares: its field `on`, or else all of it.
+
+    Raises:
+        NoAnswer: the answer lacks that field.
+    """
+    if not on or answer is None:
+        return answer
+    if not isinstance(answer, Mapping):
+        raise NoAnswer(f"the vote is on the field {on!r}, but the answer is not an object")
+    if on not in answer:
+        fields = ", ".join(map(str, answer))[:FIELDS_SHOWN]
+        raise NoAnswer(f"the vote is on the field {on!r}, but the answer has only: {fields}")
+    return answer[on]
 
 
 def choice_of(text: bytes) -> bytes:
@@ -180,7 +199,9 @@ def _text(value: str, folding: str) -> str:
         )
     if folding == EXACT:
         return value
-    return same_text(value) if folding == TEXT else _folded(value)
+    if folding == TEXT_1:
+        return _folded(value)
+    return same_text(value, keeps_ids=folding == TEXT_WITH_IDS)
 
 
 def _number(value: int | float, folding: str) -> int | float:
@@ -189,7 +210,7 @@ def _number(value: int | float, folding: str) -> int | float:
             raise NoAnswer("the answer holds a number that is not finite")
         if not value.is_integer():
             return value
-        is_new = folding in (TEXT, NUMBER)
+        is_new = folding in (TEXT, TEXT_WITH_IDS, NUMBER)
         is_whole = _fits(int(value)) if is_new else abs(value) <= WHOLE_LIMIT
         return int(value) if is_whole else value
     if not _fits(value):

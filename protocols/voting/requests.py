@@ -4,12 +4,12 @@ A request names the electorate's epoch, the opener, the skill that answers, and 
 skill's input and the options travel beside it, and it holds their hashes. Every signature in a
 ballot covers the ballot's id, so none can be replayed in another ballot.
 
-Peers open ballots with the third version of the request, whose answers name their sources. The
-other two are in stored certificates and open ballots, and keep their own rules. Ballots of the
-first version need n - f answers, count invalid and unfinished answers as abstentions, and neither
-queue nor close early.
+Peers open ballots with the fourth version of the request, whose answers name their sources and
+their agents, or with the third until mesh version 15. The others are in stored certificates and
+open ballots, and keep their own rules. Ballots of the first version need n - f answers, count
+invalid and unfinished answers as abstentions, and neither queue nor close early.
 
-The second and third versions have these reasons:
+The later versions have these reasons:
 
 - Invalid and unfinished answers count like omitted voters, for whom the rules already assume the
   worst. An invalid answer also leaves a unanimous vote without a winner, so that a program that
@@ -39,7 +39,7 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.voting.normalising import ANSWER_LIMIT, FOLDINGS, NUMBERS
+from protocols.voting.normalising import ANSWER_LIMIT, FOLDINGS, NUMBERS, TEXT_WITH_IDS
 from protocols.voting.rules import MEDIAN, parse_rule
 from protocols.wire import CountField, Message, NameField, PeerIdField, encode
 
@@ -53,6 +53,7 @@ QUESTION_LIMIT = 48 * 1024
 """The most bytes in the input of the voters' skill."""
 OPTIONS_LIMIT = 32
 CLOSE_MOST_MS = 24 * 3600 * 1000
+FOURTH_REQUEST = "voting.request-4"
 REQUEST_DOMAIN = "voting.request"
 """The signature domain under which an opener signs its requests."""
 
@@ -117,7 +118,24 @@ class Request3(Request2, frozen=True, array_like=True, tag="voting.request-3"):
     is_independent: bool
 
 
-_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request | Request2 | Request3)
+class Request4(Request3, frozen=True, array_like=True, tag=FOURTH_REQUEST):
+    """The fourth version of a request, whose voters also sign the agents that have answered.
+
+    Attributes:
+        on: the one field of the answers that is compared, or "" for the whole answers.
+    """
+
+    on: NameField
+
+
+_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(
+    Request | Request2 | Request3 | Request4
+)
+
+
+def field_of(request: Request) -> str:
+    """Return the field that a ballot is on, or "" if it compares whole answers."""
+    return request.on if isinstance(request, Request4) else ""
 
 
 def is_independent(request: Request) -> bool:
@@ -166,6 +184,8 @@ def fault_of(request: Request) -> str | None:
             return "the median rule needs numeric answers, and cannot have options"
     elif request.folding not in FOLDINGS:
         return f"answers are compared as exact or text, not {request.folding!r}"
+    if request.folding == TEXT_WITH_IDS and not isinstance(request, Request4):
+        return f"comparing as {TEXT_WITH_IDS} needs mesh version 15: run `mesh upgrade finalize`"
     if len(request.options) not in (0, 32):
         return "the hash of the options has the wrong length"
     if request.deadline_ms < request.close_ms:

@@ -359,7 +359,7 @@ class VotingClients:
         else:
             word = RIGHT if is_right else self._rng.choice(OTHERS)
             value = (word, word.upper(), f"{word}.")[manner]
-        return CastAnswer(job.ballot, encode(value), confidence)
+        return CastAnswer(job.ballot, encode(value), confidence, agent=f"juror-{job.place % 3}")
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

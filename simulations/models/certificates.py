@@ -115,6 +115,8 @@ class Audited(msgspec.Struct, frozen=True):
     choice: bytes
     margin: int
     is_second_version: bool
+    folding: str = "text-2"
+    on: str = ""
 
     @property
     def outcome(self) -> tuple[bytes, str, bytes, int]:
@@ -150,13 +152,13 @@ def audit(world: World, electorate: Electorate, file: bytes) -> Audited:
     choices = tuple((elector, tuple(_plain(it[0]) for it in said)) for elector, said in answers)
     return Audited(
         ballot, electors, payload, choices, asked[7], asked[10], lot, status, choice, margin,
-        asked[0] != "voting.request",
+        asked[0] != "voting.request", asked[8], asked[16] if asked[16:] else "",
     )  # fmt: skip
 
 
 def _plain(choice: bytes) -> bytes:
-    """Return a signed choice without its sources."""
-    return choice[1 : 1 + choice[0]] if len(choice) > 64 else choice
+    """Return a signed choice without its agent and its sources."""
+    return choice[1 : 1 + choice[0] % 128] if len(choice) > 64 else choice
 
 
 def ballot_of(request: bytes) -> bytes:

@@ -71,6 +71,7 @@ from mesh.local.deciding import (
     read_decision,
     timing,
     wanted,
+    with_caseless_ids,
     with_option,
 )
 from mesh.local.errors import Refused, TaskFailed
@@ -586,6 +587,8 @@ class Context(Contributing):
         ballot, takes_leaning = wanted(skill, input, **choices), not self._follows(Rule.WINNERS)
         deadline = optional_seconds("deadline", choices.get("deadline") or None)
         times, _ = timing(skill, ballot, deadline, choices.get("close"), needs_all=needs_all(when))
+        if not self._follows(Rule.CASED_IDS):
+            times |= with_caseless_ids(ballot)
         held: Decision | Refused
         try:
             retry = of_ballot(deadline, escalates=when is not None)

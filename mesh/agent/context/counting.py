@@ -15,7 +15,13 @@ import msgspec
 
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally, lack_of_winner
 from mesh.agent.outcome import Result
-from mesh.definitions.equal_answers import answer_key, caseless_key, have_different_units, is_blank
+from mesh.definitions.equal_answers import (
+    answer_key,
+    caseless_key,
+    have_different_units,
+    ids_in,
+    is_blank,
+)
 from mesh.definitions.replay_rules import Rule
 from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.values.conversion import GIVEN
@@ -65,8 +71,20 @@ def earlier_key(value: Any) -> str:
     return json.dumps(plain, sort_keys=True, default=str)
 
 
-def keys_among(answers: Sequence[Any]) -> list[Hashable]:
-    """Returns a key for each plain value. Case counts only among those that differ in a unit."""
+def keys_among(answers: Sequence[Any], follows: Callable[[Rule], bool]) -> list[Hashable]:
+    """Returns a key for each plain value, by the rules that a run follows.
+
+    Case counts in words that have a digit, and among the values that differ in a unit.
+    """
+    if not follows(Rule.SPELLING):
+        return [answer_key(each) for each in answers]
+    keys = _keys_by_units(answers)
+    if not follows(Rule.CASED_IDS):
+        return keys
+    return [(key, ids_in(answer)) for key, answer in zip(keys, answers, strict=True)]
+
+
+def _keys_by_units(answers: Sequence[Any]) -> list[Hashable]:
     keys = [caseless_key(each) for each in answers]
     groups: dict[Hashable, list[Any]] = {}
     for key, answer in zip(keys, answers, strict=True):
@@ -139,10 +157,7 @@ class Poll:
     def _keys_of(self, values: Sequence[Any]) -> list[Hashable]:
         if self._is_earlier:
             return [earlier_key(each) for each in values]
-        plain = [made_plain(each) for each in values]
-        if not self.follows(Rule.SPELLING):
-            return [answer_key(each) for each in plain]
-        return keys_among(plain)
+        return keys_among([made_plain(each) for each in values], self.follows)
 
     @property
     def is_agreed(self) -> bool:

@@ -85,13 +85,22 @@ def decide(
             help="An allowed answer. Can be repeated. By default, any answer is allowed.",
         ),
     ] = None,
+    on: Annotated[
+        str | None,
+        typer.Option(
+            "--on",
+            metavar="FIELD",
+            help="Compare only this field of the answers. Its value is the outcome.",
+        ),
+    ] = None,
     parse: Annotated[bool, typer.Option("--parse", help="Parse each --option as JSON.")] = False,
     compare: Annotated[
         str,
         typer.Option(
             "--compare",
             help="How to compare answers: text (the default), which ignores differences such as "
-            "case and extra spaces, or exact.",
+            "case and extra spaces, or exact. Without --option, a word that has a digit keeps its "
+            "case.",
         ),
     ] = "",
     independent: Annotated[
@@ -127,19 +136,23 @@ def decide(
 
         --json prints `{"choice", "leading", "outcome", "invalid": [vote], "unanswered": [peer],
         "status": "certified" or "leaning" or "undecided", "margin",
-        "needed", "votes": [{"peer", "id", "answer", "confidence", "abstains", "contradicts",
-        "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority", "compared",
-        "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path, "error"}`.
+        "needed", "votes": [{"peer", "id", "agent", "answer", "confidence", "abstains",
+        "contradicts", "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority",
+        "compared", "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path,
+        "error"}`.
         `choice` is the winner as it was spelled, or null unless the vote is certified. `leading` is
         the answer that is ahead, and `outcome` is its normalised form. Without --json, the command
         prints the outcome of a certified vote, and the status of any other. The object also has
         `"independent"`, `"sources": {peer: [party]}`, and `"relies_on": [party]` for the parties
         that could have decided alone. `warning` is added if a restored mesh has decided with fewer
-        electors than it had before. `why` is added if the vote is not certified.
+        electors than it had before. `why` is added if the vote is not certified. With --on, the
+        object has `on`, and each vote has its `whole` answer.
     """
     from mesh.client import Refused
     from mesh.local.ipc.discovery import find_folder
 
+    if on == "":
+        fail("--on takes the name of one field of the answers, such as verdict", USAGE)
     values, options = parse_inputs(inputs or []), _options(option or [], parse)
     home = None if is_remote() else find_folder(folder)
     with connect(home, deadline) as client:
@@ -148,7 +161,7 @@ def decide(
                 decision = client.decide(
                     skill, values, voters=voters, rule=rule, distinct=distinct or "peer",
                     options=options, compare=compare, close=close, deadline=deadline,
-                    independent=independent,
+                    independent=independent, on=on,
                 )  # fmt: skip
         except Refused as error:
             if as_json:
@@ -241,6 +254,8 @@ def verify(
         say(_verdict(found))
         if "why" in found:
             say(found["why"])
+        if named := [f"{it['agent']} at {it['peer']}" for it in found["votes"] if "agent" in it]:
+            say(f"agents: {', '.join(named)}")
         for vote in found["invalid"]:
             say(f"  {vote['peer']}: invalid answer {vote['answer']!r}")
         for peer, parties in found.get("sources", {}).items():
@@ -299,6 +314,7 @@ def _root(given: Path | None, folder: Path | None) -> bytes:
 def _verdict(found: dict[str, Any]) -> str:
     lies = found["tolerates"]
     independent = " of independent answers" if found.get("independent") else ""
+    independent += f", on the field {found['on']!r}" if "on" in found else ""
     voters = f"{found['voters']} voters{' of a panel' if found['panel'] else ''}"
     return (
         f"{found['status']} under {found['rule']}{independent}: margin {found['margin']} (a margin "
@@ -327,6 +343,7 @@ def _line(decision: "Decision", path: Path, reasons: dict[str, str]) -> dict[str
     line: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(decision, certificate=b""))
     for vote in line["votes"]:
         vote["reason"] = reasons.get(vote["id"])
+        vote.setdefault("agent", "")
     return {**line, "certificate": str(path), "error": None}
 
 
@@ -365,6 +382,8 @@ def _tell_deciders(parties: list[str]) -> None:
 
 
 def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
+    from mesh.local.wording.votes import voter_name
+
     _tell_outcome(decision.status, decision.outcome, decision.leading)
     say(f"{decision.status}: margin {decision.margin}, needed above {decision.needed}")
     if decision.why:
@@ -382,7 +401,9 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
         said += sure + _beside(decision.sources.get(vote.peer, []))
         if vote.peer in decision.unanswered and not vote.abstains:
             said += "; not counted, because it shares a source with an equal answer"
-        say(f"  {vote.peer}: {said}")
+        say(f"  {voter_name(vote.peer, vote.agent)}: {said}")
+        if decision.on and vote.whole not in (None, vote.answer):
+            say(f"    {vote.whole!r}")
     for peer in decision.missing:
         say(f"  {peer}: not heard")
     for pair in decision.look_alikes:

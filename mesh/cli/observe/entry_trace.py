@@ -12,6 +12,7 @@ from mesh.local.requests.chain_trace import CUT_SHORT, Row, parents_of
 from mesh.local.values.json_values import json_bytes
 from mesh.local.wording import traces
 from mesh.local.wording.bids import figures_of
+from mesh.local.wording.votes import voter_name
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -134,7 +135,8 @@ def _vote(vote: Row, full: bool) -> Iterator[str]:
     alike: dict[str, list[str]] = {}
     for each in vote["voters"]:
         said = f" {_value(each['answer'], full)}" if "answer" in each else ""
-        alike.setdefault(traces.stance_of(each) + said, []).append(each["peer"])
+        name = voter_name(each["peer"], each.get("agent"))
+        alike.setdefault(traces.stance_of(each) + said, []).append(name)
     yield from (f"  {said}: {', '.join(peers)}" for said, peers in alike.items())
 
 

@@ -299,6 +299,7 @@ def ballot_story(folder: Path, ballot: str) -> dict[str, Any]:
         if peer not in told:
             answer = story["result"] if story["state"] == "done" else None
             said = {"peer": peer, "answer": answer, "confidence": story["confidence"]}
+            said["agent"] = (story["history"] or [{}])[-1].get("agent") or ""
             voters.append(_voter(folder, ballot, said, stories))
     skill = found.get("skill") or next((each["skill"] for each in stories.values()), None)
     keys = ("outcome", "choice", "leading", "status", "margin", "needed", "rule")
@@ -380,7 +381,9 @@ def _voter(
     silent = vote.get("invalid") or (vote["answer"] is None and not vote.get("contradicts"))
     return {
         "peer": peer,
+        "agent": vote.get("agent", ""),
         "answer": vote["answer"],
+        **({"whole": vote["whole"]} if "whole" in vote else {}),
         "confidence": vote["confidence"],
         "contradicts": vote.get("contradicts", []),
         "invalid": vote.get("invalid", False),
@@ -391,6 +394,8 @@ def _voter(
 
 def ballot_lines(story: dict[str, Any]) -> list[str]:
     """Format a ballot's story as lines."""
+    from mesh.local.wording.votes import voter_name
+
     end = "no certificate of it is kept here"
     if story["certificate"]:
         end = f"{story['status']}, margin {story['margin']}, needed above {story['needed']}"
@@ -398,7 +403,9 @@ def ballot_lines(story: dict[str, Any]) -> list[str]:
             end = f"{story['outcome']!r} is {end}"
     lines = [f"ballot {story['ballot']}: {story['skill']}, {end}"]
     for voter in story["voters"]:
-        lines.append(f"{voter['peer']}: {_said(voter)}")
+        lines.append(f"{voter_name(voter['peer'], voter.get('agent'))}: {_said(voter)}")
+        if voter.get("whole") is not None:
+            lines.append(f"  {voter['whole']!r}")
         if voter["story"] is None:
             lines.append(
                 "  details are available only on the voter's host, and only for a limited time"

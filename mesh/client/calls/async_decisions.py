@@ -46,6 +46,7 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
         deadline: Duration | None = None,
         escalate: bool | Escalate = False,
         independent: bool | None = None,
+        on: str | None = None,
     ) -> Decision:
         """Has several peers run a skill independently, and decides the result by their vote.
 
@@ -59,8 +60,8 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
             distinct: What must differ between any two voters: ``peer``, or a label prefix, such as
                 ``model`` for the labels ``model:…``.
             options: The valid answers. By default any answer is valid.
-            compare: How answers are compared: ``text`` (the default, which ignores case and
-                whitespace) or ``exact``.
+            compare: How answers are compared: ``text`` (the default, which ignores whitespace
+                and case) or ``exact``. Without `options`, a word that has a digit keeps its case.
             close: How long voters have to answer. The default is one minute, or without a
                 `deadline` the skill's ``timeout`` if that is longer.
                 Unless it is less, waiting for a slot does not count.
@@ -73,6 +74,9 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
                 worker token, and a vote that fails only for that reason raises. True returns such
                 a vote, uncertified. False counts all answers, and `Decision.relies_on` then names
                 each party that could have decided alone.
+            on: The one top-level field of the answers that is compared, such as ``verdict``. Its
+                value is the choice, and `options` and ``median`` apply to it. Each vote keeps its
+                `whole` answer.
 
         Raises:
             Refused: The ballot cannot be held, or ended without a decision. The kind is
@@ -84,7 +88,7 @@ class AsyncDecisionCalls(AsyncSubmittingCalls):
         deadline = optional_seconds("deadline", deadline or None)
         arguments = wanted(
             skill, input, voters=voters, rule=rule, distinct=distinct, options=options,
-            compare=compare, close=close, deadline=deadline, independent=independent,
+            compare=compare, close=close, deadline=deadline, independent=independent, on=on,
         )  # fmt: skip
         times, longest = timing(skill, arguments, deadline, close, needs_all=needs_all(when))
         busy_s, is_stated = 0 if deadline else longest, independent is not None

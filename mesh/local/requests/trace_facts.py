@@ -28,6 +28,7 @@ class _Cast(msgspec.Struct):
     answer: Any
     abstains: bool = False
     contradicts: list[Any] = []
+    agent: str = ""
 
 
 class Decided(msgspec.Struct):
@@ -142,13 +143,14 @@ def vote_of(decided: Decided) -> Row:
 
     def cast(each: _Cast) -> Row:
         stance = "dissents" if each in decided.dissent else "agrees"
+        voter = {"peer": each.peer} | ({"agent": each.agent} if each.agent else {})
         if each.contradicts:
-            return {"peer": each.peer, "stance": "contradicts itself"}
+            return {**voter, "stance": "contradicts itself"}
         if each.abstains:
             stance = "no answer" if each.peer in decided.unanswered else "abstains"
-            return {"peer": each.peer, "stance": stance}
+            return {**voter, "stance": stance}
         stance = "invalid" if each in decided.invalid else stance
-        return {"peer": each.peer, "stance": stance, "answer": each.answer}
+        return {**voter, "stance": stance, "answer": each.answer}
 
     spellings = (decided.leading, decided.choice, decided.outcome)
     leading = next(each for each in spellings if each is not msgspec.UNSET)

@@ -21,7 +21,7 @@ VERBS = (
         "decide",
         "Hold a vote.",
         arguments="skill version input rule compare options voters distinct close_ms deadline_ms "
-        "will_retry total_ms may_close_early is_version_implied independent",
+        "will_retry total_ms may_close_early is_version_implied independent on",
         from_host="origin",
         passes_any=True,
         result="The decision, as [the local "

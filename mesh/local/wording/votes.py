@@ -9,6 +9,11 @@ def reliance(parties: Sequence[str]) -> str:
     return f"{who} could have decided this vote alone"
 
 
+def voter_name(peer: str, agent: str | None) -> str:
+    """Name a voter, with the agent that has answered for it if that is known."""
+    return f"{peer} ({agent})" if agent else peer
+
+
 def missing_voters(electors: Sequence[str]) -> str:
     """Describe the `absent_electors` of a bill."""
     names = ", ".join(electors)

@@ -197,6 +197,7 @@ class DecisionView:
                     "Status": badge(it["status"]),
                     "Margin": _margin(it),
                     "Rule": it["rule"] + (", of independent answers" * it.get("independent", 0)),
+                    "On the field": it.get("on"),
                     "Tolerates": counted(it["tolerates"], "dishonest voter"),
                     "Decided": {"time": found.decided},
                 }
@@ -214,7 +215,7 @@ class DecisionView:
                 with card("Tally"):
                     Table("By answer", ("Answer", "Votes")).show(
                         [
-                            (str(at), (_answer(answer, skill), _share(votes, it["voters"])))
+                            (str(at), (_answer(answer, it, skill), _share(votes, it["voters"])))
                             for at, (answer, votes) in enumerate(it["counts"])
                         ],
                         "No valid vote was cast.",
@@ -251,8 +252,12 @@ def draw_certificate(
         button("Download the root key", lambda: ui.download.content(root.read_bytes(), root.name))
 
 
-def _answer(answer: Any, skill: Skill) -> str:
-    return line(literal(skill.shown(answer)))
+def _answer(answer: Any, it: dict[str, Any], skill: Skill) -> str:
+    """Shows a compared value. The skill's marks describe the whole answer that it is a field of."""
+    if "on" not in it:
+        return line(literal(skill.shown(answer)))
+    shown = skill.shown({it["on"]: answer})
+    return line(literal(shown[it["on"]] if isinstance(shown, dict) else shown))
 
 
 def _share(votes: int, voters: int) -> dict[str, Any]:
@@ -260,7 +265,7 @@ def _share(votes: int, voters: int) -> dict[str, Any]:
 
 
 def _outcome(it: dict[str, Any], skill: Skill) -> str:
-    return "none" if it["status"] != "certified" else _answer(it["choice"], skill)
+    return "none" if it["status"] != "certified" else _answer(it["choice"], it, skill)
 
 
 def _margin(it: dict[str, Any]) -> str:
@@ -291,5 +296,10 @@ def _vote(vote: dict[str, Any], it: dict[str, Any], skill: Skill) -> Row:
     elif vote["peer"] in it["unanswered"]:
         stance = "not independent"
     sure = "" if vote["confidence"] is None else f"{vote['confidence']:.0%}"
-    said = " and ".join(_answer(answer, skill) for answer in answers)
-    return vote["id"], (vote["peer"], badge(stance), said, sure)
+    said: Cell = " and ".join(_answer(answer, it, skill) for answer in answers)
+    if "on" in it and (vote in it["invalid"] or vote.get("contradicts")):  # These may be whole.
+        said = " and ".join(_answer(skill.shown(answer), it, skill) for answer in answers)
+    elif vote.get("whole") is not None:
+        said = {"text": said, "note": whole(literal(skill.shown(vote["whole"])))}
+    voter = {"text": vote["peer"], "note": line(vote.get("agent", ""))}
+    return vote["id"], (voter, badge(stance), said, sure)

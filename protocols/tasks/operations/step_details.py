@@ -172,8 +172,9 @@ def _values(
         return [b"", b""] if skill == PEOPLE else marked_schemas(catalogue, skill, version)
 
     @cache
-    def schemas_of_vote(skill: str, version: str) -> list[bytes]:
-        return vote_schemas(*schemas_of(skill, version))
+    def schemas_of_vote(skill: str, version: str, on: str) -> list[bytes]:
+        of_input, of_result = schemas_of(skill, version)
+        return vote_schemas(of_input, of_result, on)
 
     of_input, of_result = schemas_of(task.envelope.skill, task.envelope.version)
     if task.envelope.skill == PEOPLE:
@@ -193,7 +194,8 @@ def _values(
             if of_input:
                 yield of_input, _input_of(_child_of(step, find))
         elif is_vote(step) and (vote := vote_in(step.value)):
-            yield from ((each, step.value) for each in schemas_of_vote(*vote.name_and_version))
+            schemas = schemas_of_vote(*vote.name_and_version, vote.on)
+            yield from ((each, step.value) for each in schemas)
         if of_result and step.state == DONE:
             yield of_result, step.value
 

@@ -1,7 +1,8 @@
 """Finds where a skill's sensitive values are in the step that has recorded a vote on it.
 
 The value of that step is a time and the peer's answer to ``decide``. That answer has the skill's
-input, each voter's result, and a certificate with all of them.
+input, each voter's result, and a certificate with all of them. In a vote on one field, most places
+have only that field of a result, so they get its marks too.
 """
 
 from typing import Any
@@ -18,6 +19,10 @@ _REFERENCE = {"$ref": f"#/$defs/{_PART}"}
 _HIDDEN = {"sensitive": True}
 _ANSWERS = {"items": _REFERENCE}
 _VOTES = {"items": {"properties": {"answer": _REFERENCE, "contradicts": _ANSWERS}}}
+_WHOLE = {"items": {"properties": {"whole": _REFERENCE}}}
+_OF_WHOLE = {"votes": _WHOLE, "dissent": _WHOLE}
+_BRANCHES_LIMIT = 256
+"""A field is hidden if finding its marks would visit more parts of a schema than this."""
 _OF_INPUT = {"input": _REFERENCE, "certificate": _HIDDEN}
 _OF_RESULT = {
     "outcome": _REFERENCE,
@@ -34,6 +39,7 @@ _OF_RESULT = {
 
 class _Cast(msgspec.Struct):
     answer: msgspec.Raw = NIL
+    whole: msgspec.Raw = NIL
 
 
 class RecordedVote(msgspec.Struct):
@@ -44,6 +50,7 @@ class RecordedVote(msgspec.Struct):
     choice: msgspec.Raw = NIL
     leading: msgspec.Raw = NIL
     votes: tuple[_Cast, ...] = ()
+    on: str = ""
 
     @property
     def name_and_version(self) -> tuple[str, str]:
@@ -54,7 +61,8 @@ class RecordedVote(msgspec.Struct):
     @property
     def answers(self) -> list[msgspec.Raw]:
         """All answers in the record: the choice, the leading one, the outcome and each voter's."""
-        return [self.choice, self.leading, self.outcome, *(each.answer for each in self.votes)]
+        given = [part for each in self.votes for part in (each.answer, each.whole)]
+        return [self.choice, self.leading, self.outcome, *given]
 
 
 _record = msgspec.msgpack.Decoder(tuple[float, RecordedVote])
@@ -68,10 +76,31 @@ def vote_in(value: msgspec.Raw | bytes) -> RecordedVote | None:
         return None
 
 
-def vote_schemas(of_input: bytes, of_result: bytes) -> list[bytes]:
+def vote_schemas(of_input: bytes, of_result: bytes, on: str = "") -> list[bytes]:
     """Turn the `marked_schemas` of a skill into schemas of a step that has recorded a vote."""
-    pairs = ((of_input, _OF_INPUT), (of_result, _OF_RESULT))
+    pairs: list[tuple[bytes, dict[str, Any]]] = [(of_input, _OF_INPUT), (of_result, _OF_RESULT)]
+    if on and of_result:
+        pairs += [(of_result, _OF_WHOLE), (_of_field(of_result, on), _OF_RESULT)]
     return [_around(own, places) or _around(ALL_MARKED, places) for own, places in pairs if own]
+
+
+def _of_field(own: bytes, name: str) -> bytes:
+    """Return the schema of one field of a result, which hides all of it if that is in doubt."""
+    try:
+        parts = [msgspec.json.decode(own, type=dict[str, Any])]
+        definitions, found = parts[0].get("$defs", {}), []
+        for part in parts:
+            is_hidden = part.get("sensitive") or "propertyNames" in part
+            if is_hidden or len(parts) > _BRANCHES_LIMIT:
+                return ALL_MARKED
+            parts += [it for either in ("anyOf", "oneOf", "allOf") for it in part.get(either, ())]
+            if "$ref" in part:
+                parts.append(definitions[part["$ref"].rpartition("/")[2]])
+            others = [part.get("additionalProperties"), *part.get("patternProperties", {}).values()]
+            found += [part["properties"][name]] if name in part.get("properties", ()) else others
+        return msgspec.json.encode({"$defs": definitions, "anyOf": found})
+    except (*UNDECODABLE, TypeError, AttributeError, KeyError):
+        return ALL_MARKED
 
 
 def _around(own: bytes, places: dict[str, Any]) -> bytes:

@@ -5,6 +5,7 @@ apart. The host does. A job waits in its group's queue until one of these has a 
 
 - an agent that declares the labels which the job requires, if any of the peer's agents does;
 - the agent whose price was accepted, if the job was placed by standing prices;
+- the agent that was chosen for it, if it is a voter's (`voter_agents.py`);
 - any agent but the one at which it has failed, if it is a last attempt (`last_attempts.py`).
 
 Jobs that the free agents may not run are overtaken.
@@ -72,7 +73,7 @@ def allowed(hosted: Hosted, job: HeldJob) -> list[PlainAgent]:
     return [
         agent
         for agent in agents
-        if agent.slots and job.needs.isdisjoint(agent.lacks)
+        if agent.slots and job.needs.isdisjoint(agent.lacks) and job.only_agent in ("", agent.id)
         if not job.shuns or job.shuns != other_than(fitted(agent.name))
     ]
 

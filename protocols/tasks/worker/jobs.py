@@ -82,6 +82,7 @@ class HeldJob:
         "may_move",
         "missing",
         "needs",
+        "only_agent",
         "origin",
         "progress",
         "requires",
@@ -155,6 +156,8 @@ class HeldJob:
         self.sources: Sources = job.sources
         """The parties that it has relied on, or none unless a voter awaits it."""
         self.shuns_restricted = False
+        self.only_agent = ""
+        """The id of the one agent that may run it, if it is a voter's (`voter_agents.py`)."""
         self.agent = ""
         """The id of the agent that it was handed to, if its peer has named that."""
         self.agents: tuple[str, ...] = ()

@@ -20,6 +20,7 @@ from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
     QUOTES_PER_PEER_LIMIT,
+    REASON_LIMIT,
     TIMED_OUT,
     Load,
     Quote,
@@ -43,6 +44,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.worker.jobs import Hosted, HostedKey
 from protocols.tasks.worker.step_client import STOPPED
+from protocols.tasks.worker.voter_agents import has_agent
 from protocols.tasks.worker.worker import Worker
 from protocols.wire import encode, fitted
 
@@ -279,7 +281,23 @@ class Quoting(TimedPart):
             elif quote.answer != "abstained":
                 quote = replace(quote, answer="silent", reason="it is away or unhealthy")
             quotes.append((key[2], quote))
+        if quotes[1:]:
+            quotes = self._for_voter(lot, quotes)
         self._outbox.emit(QuotesMade(lot.name, tuple(quotes)))
+
+    def _for_voter(self, lot: _Lot, quotes: list[tuple[Group, Quote]]) -> list[tuple[Group, Quote]]:
+        """Withdraw the bids for a voter's task, except those of the agent that is to answer."""
+        able = {key[2]: it for key in lot.answers if (it := self._worker.able(key)) is not None}
+        bidding = [group for group, quote in quotes if quote.answer == "bid"]
+        if (chosen := self._worker.voters.choose(lot.task, able.values(), bidding)) is None:
+            return quotes
+        reason = f"this elector's voter is {chosen.name}"[:REASON_LIMIT]
+        return [
+            (group, replace(quote, answer="abstained", reason=reason))
+            if group in bidding and not has_agent(able[group], chosen)
+            else (group, quote)
+            for group, quote in quotes
+        ]
 
 
 def _load_of(hosted: Hosted, leader: bytes, now: int) -> Load:

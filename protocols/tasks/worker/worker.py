@@ -132,6 +132,7 @@ from protocols.tasks.worker.replaced_entries import (
     passes_writes_on,
 )
 from protocols.tasks.worker.step_client import StepClient
+from protocols.tasks.worker.voter_agents import VoterAgents, has_agent
 from protocols.tasks.worker.voter_jobs import group_for, shuns_restricted
 from protocols.tasks.worker.workload import OwnLoad, SkillWorkloads
 from protocols.trace_context import is_sampled
@@ -161,6 +162,7 @@ class Worker(Part):
     ) -> None:
         self._breakers = breakers
         self.agents = LocalAgents(commands.HostSkills(()))
+        self.voters = VoterAgents()
         self._copy = copy
         self._writes = AwaitedWrites(copy)
         self._board = board
@@ -411,10 +413,12 @@ class Worker(Part):
                 if held.state == ENDED:
                     self._delivery.hurry(link, now.monotonic_ns)
                 continue
-            group, assigned, why, shuns = hosted, message, reason, False
+            group, assigned, why, shuns, chosen = hosted, message, reason, False, None
             if job.principal == VOTER_PRINCIPAL and not (is_won and reason):
                 fitting = self.fitting(message.skill, version, message.requires)
                 shuns = shuns_restricted(job, message.skill, fitting, self._hosted.values())
+                if (chosen := self.voters.choose(job.task, fitting)) is not None:
+                    fitting = [each for each in fitting if has_agent(each, chosen)]
                 group = group_for(job, fitting, hosted if is_won else None, shuns)
                 if group is not hosted:
                     assigned = msgspec.structs.replace(message, lot="")
@@ -445,7 +449,9 @@ class Worker(Part):
                 held = HeldJob(link, key, job, group, assigned.lot, now)
                 held.may_move, held.shuns_restricted = may_move, shuns
                 held.requires, held.shuns, held.has_bid = message.requires, shunned, has_bid
-                if grant is not None and group is hosted:
+                if chosen is not None:
+                    held.only_agent = chosen.id
+                elif grant is not None and group is hosted:
                     held.seller = grant.seller
                 if group.is_shared and not self._has_agent_for(held):
                     refused.setdefault("sick", []).append(JobKey(job.task, job.attempt))
@@ -772,6 +778,7 @@ class Worker(Part):
             if job.vector or job.lapse:
                 outcome = msgspec.structs.replace(outcome, vector=job.vector, lapse=job.lapse)
             if job.sources:
+                self.voters.ran(outcome.task, outcome.agent)
                 outcome = msgspec.structs.replace(outcome, sources=job.sources)
             if job.has_put and outcome.status == "ok":
                 outcome = msgspec.structs.replace(outcome, has_written=True)

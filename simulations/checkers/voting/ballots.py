@@ -25,7 +25,6 @@ from protocols.voting.commands import CastAnswer
 from protocols.voting.events import AnswerCast, BallotDecided
 from protocols.voting.messages import AnswerShown, LogSeen, LogVote, Question, Seen, VoteShown
 from protocols.voting.normalising import (
-    EXACT,
     TEXT,
     NoAnswer,
     choice_of,
@@ -70,21 +69,23 @@ class Statement(msgspec.Struct, frozen=True):
         return self.phase == other.phase or {self.phase, other.phase} == {FINALISE, NULLIFY}
 
 
-def _choices(cast: CastAnswer) -> frozenset[bytes]:
-    """What the end of an agent's task may be as a choice."""
+def _choices(cast: CastAnswer, found: Audited) -> frozenset[bytes]:
+    """What the end of an agent's task may be as a choice in a ballot."""
     if not cast.value:
         choice = INVALID if cast.is_invalid else UNANSWERED if cast.is_cut_short else ABSTAINED
         return frozenset((UNAVAILABLE if cast.is_outage else choice,))
-    if (answer := msgspec.msgpack.decode(cast.value)) is None:
+    answer = msgspec.msgpack.decode(cast.value)
+    has_field = not found.on or (isinstance(answer, dict) and found.on in answer)
+    if (answer := answer[found.on] if found.on and has_field else answer) is None:
         return frozenset((ABSTAINED,))
-    says_so = normalised_text(cast.value, TEXT) == normalised("abstain")
+    says_so = normalised_text(msgspec.msgpack.encode(answer), TEXT) == normalised("abstain")
     choices = {ABSTAINED if says_so else INVALID}
-    for folding in (TEXT, EXACT):
-        with contextlib.suppress(NoAnswer):
-            vote = choice_of(normalised(answer, folding))
-            choices |= {vote, vote + choice_of(cast.value)}
     with contextlib.suppress(NoAnswer):
-        choices.add(number(answer))
+        if has_field and found.rule == "median":
+            choices.add(number(answer))
+        elif has_field:
+            vote = choice_of(normalised(answer, found.folding))
+            choices |= {vote, vote + choice_of(cast.value)}
     return frozenset(choices)
 
 
@@ -97,7 +98,7 @@ class BallotsAreSound:
         self._electorate = electorate
         self._outcomes: dict[bytes, tuple[bytes, str, bytes, int]] = {}
         self._audited: dict[bytes, Audited] = {}
-        self._given: dict[tuple[bytes, bytes], frozenset[bytes]] = {}
+        self._given: dict[tuple[bytes, bytes], list[CastAnswer]] = {}
         """What agents said, by ballot and voter."""
         self._cast: dict[tuple[bytes, bytes], bytes] = {}
         """What was signed, by ballot and voter."""
@@ -108,8 +109,7 @@ class BallotsAreSound:
             case DiskForgot(is_synced=True):
                 self._electorate.forgetful[peer.peer] = None
             case CastAnswer():
-                key = (event.ballot, peer.peer)
-                self._given[key] = self._given.get(key, frozenset()) | _choices(event)
+                self._given.setdefault((event.ballot, peer.peer), []).append(event)
             case AnswerCast():
                 self._cast[event.ballot, peer.peer] = event.choice
             case BallotDecided() if peer.liar is None and self._electorate.is_sound(world):
@@ -140,8 +140,10 @@ class BallotsAreSound:
                 continue
             if len(choices) != 1:
                 raise Violation(f"one-signature: {world.by_id[voter].name} answered twice")
-            given = self._given.get((found.ballot, voter), frozenset())
-            said = choices[0][:1] if len(choices[0]) == 33 else choices[0]
+            casts = self._given.get((found.ballot, voter), ())
+            given = {choice for cast in casts for choice in _choices(cast, found)}
+            said = choices[0]
+            said = said[:-32] or said if found.on or len(said) == 33 else said
             if said not in given | {UNANSWERED if found.is_second_version else ABSTAINED}:
                 name = world.by_id[voter].name
                 if said == ABSTAINED:

@@ -38,9 +38,9 @@ def note(choice: object) -> str:
 
 
 @agent.workflow(retries=0)
-async def poll(ctx: Context, skill: str, fails: bool = False) -> None:
+async def poll(ctx: Context, skill: str, fails: bool = False, on: str | None = None) -> None:
     inputs = {"holder": "ann"} | ({"pin": "open sesame"} if skill == "check" else {})
-    decision = await ctx.decide(skill, inputs)
+    decision = await ctx.decide(skill, inputs, on=on)
     said = await ctx.step(note, decision.choice)
     if fails:
         raise ValueError(said)
@@ -52,9 +52,9 @@ def mesh():
         yield it
 
 
-def held(mesh, skill):
+def held(mesh, skill, on=None):
     """Return the run, its steps, and the decision among them."""
-    run = mesh.client.submit(poll, skill=skill)
+    run = mesh.client.submit(poll, skill=skill, on=on)
     run.result()
     steps = mesh.client.steps(run.id)
     return run.id, steps, steps[0]["value"][1]
@@ -69,6 +69,17 @@ def test_a_sensitive_answer_is_masked_wherever_it_appears(mesh):
     assert all(True not in each.values() for each in answers)
     assert (decision["status"], decision["certificate"]) == ("certified", MASK)
     assert decision["input"] == {"holder": "ann"}
+
+
+@pytest.mark.parametrize(
+    ("on", "shown"), [("holder", "ann"), ("passWord", MASK), ("isBlocked", MASK)]
+)
+def test_a_vote_on_a_field_has_the_marks_of_that_field(mesh, on, shown):
+    _, steps, decision = held(mesh, "issue", on)
+    assert "swordfish" not in repr(steps).lower()
+    vote = decision["votes"][0]
+    assert {decision["choice"], decision["counts"][0][0], vote["answer"]} == {shown}
+    assert vote["whole"] == {"holder": "ann", "passWord": MASK, "isBlocked": MASK}
 
 
 def test_a_sensitive_input_is_masked(mesh):

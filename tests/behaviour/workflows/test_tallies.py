@@ -105,7 +105,7 @@ def ended(mesh, skill, **inputs):
         ("no", ["Yes", "yes.", " YES"]),
         (7, [12, 12.0, 12]),
         (1, [True, True, True]),
-        ("none", ["seat 12A", "seat 12a", "Seat 12A"]),
+        ("none", ["seat 12A", "SEAT 12A.", "Seat 12A"]),
         (["none"], [["2 PRs"], ["2 prs"], ["2 Prs"]]),
         ("5 W", ["5 mW", "5 mw", "5 mW"]),
         ({"is": "hold"}, [{"is": "Ship"}, {"is": "ship"}, {"is": "ship."}]),

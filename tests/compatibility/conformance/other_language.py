@@ -55,10 +55,10 @@ def verify(data: bytes, mesh: bytes) -> dict[str, Any]:
         certificate, "stigmesh.certificate.1", 8
     )
     epoch, electors = open_roll(bundle, mesh)
-    forms = (("voting.request-3", 16), ("voting.request-2", 15))
-    form = next((each for each in forms if each[0].encode() in request[:18]), None)
+    forms = (("voting.request-4", 17), ("voting.request-3", 16), ("voting.request-2", 15))
+    form = next((each for each in forms if each[0].encode() in request[:20]), None)
     is_second, asked = form is not None, unpack(request, *(form or ("voting.request", 13)))
-    need(asked[14:] in ([], [False]), "this verifier does not count independent answers")
+    need(asked[14:15] in ([], [False]), "this verifier does not count independent answers")
     need(asked[0] == epoch, "epoch")
     ballot, voters = digest("voting.ballot", request), list(range(len(electors)))
     need(len(draw) == (32 if asked[9] else 0) and asked[9] < len(electors), "panel")
@@ -70,7 +70,7 @@ def verify(data: bytes, mesh: bytes) -> dict[str, Any]:
     counts, heard = count(mesh, epoch, ballot, electors, answers)
     need({each for each, _ in msgpack.unpackb(answers, raw=False)} <= set(voters), "voters")
     finalised(mesh, epoch, ballot, electors, draw + answers, proof)
-    chosen = {each[0] for _, said in msgpack.unpackb(answers, raw=False) for each in said}
+    chosen = {plain(each[0]) for _, said in msgpack.unpackb(answers, raw=False) for each in said}
     need(is_second or all(len(each) in (0, 32) for each in chosen), "choices")
     chosen = {each[-32:] for each in chosen} | {each[:32] for each in chosen if len(each) == 64}
     hashes = [digest("voting.answer", text) for text in texts]
@@ -78,6 +78,11 @@ def verify(data: bytes, mesh: bytes) -> dict[str, Any]:
     outcome = outcome_of(asked[6], counts, heard, len(voters))
     need(outcome == (status, choice, margin), "outcome")
     return {"status": status, "choice": choice.hex(), "margin": margin, "ballot": ballot.hex()}
+
+
+def plain(choice: bytes) -> bytes:
+    """A choice without its agent and its sources."""
+    return choice[1 : 1 + choice[0] % 128] if len(choice) > 64 else choice
 
 
 def open_roll(bundle: bytes, mesh: bytes) -> tuple[int, list[bytes]]:
@@ -122,7 +127,7 @@ def count(
             body = pack(["voting.answer", epoch, ballot, choice, confidence])
             check(mesh, "voting.answer", electors[elector], body, signature)
         need(len(said) == 1 or (said[0] < said[1] and said[0][:2] != said[1][:2]), "no evidence")
-        choice = said[0][0] if len(said) == 1 else b""
+        choice = plain(said[0][0]) if len(said) == 1 else b""
         if choice == b"\xc0" or (len(choice) == 33 and choice[0] == 0xC1):
             heard -= 1
         elif choice:

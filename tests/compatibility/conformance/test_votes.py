@@ -1,4 +1,4 @@
-"""Votes that released commits made, and the vectors of the second version of the request.
+"""Votes that released commits made, and the vectors of the later versions of the request.
 
 They are proof for ever, also where answers are compared otherwise today: commit 08ce342 took
 ``10²`` for ``102``, and this is what was agreed. Its file never changes.
@@ -15,13 +15,14 @@ from mesh.storage.keys import create_key
 from mesh.testing import replay
 from protocols.identity import text_id
 from protocols.voting.certificate import CertificateRefused
-from protocols.voting.requests import Request, Request2
+from protocols.voting.requests import Request, Request2, Request3, Request4
 from tests.compatibility.conformance import other_language, recorded_votes
 from tests.support.protocols.voting_machines import BALLOT_MESH, BallotMesh
 
 FROZEN = Path(__file__).parent / "frozen"
 CASES = [json.loads(line) for line in (FROZEN / "ballots.jsonl").read_text().splitlines()]
-"""Commit a242b26d made those of mesh version 9."""
+"""Commit a242b26d made those of mesh version 9, and commit fee129476 that of version 14."""
+FORMS = {9: Request, 10: Request2, 14: Request3, 15: Request4}
 FIRST = json.loads((FROZEN / "released_certificates.json").read_text("utf-8"))
 """What four real peers of commit 08ce342 settled, and what its `mesh verify --json` said."""
 MESH = bytes.fromhex(FIRST["mesh"])
@@ -41,7 +42,7 @@ def test_a_certificate_says_what_it_said_and_is_still_made_so(case):
     assert told["choice"] == (told["leading"] if told["status"] == "certified" else None)
     if told["rule"] == "majority":
         assert other_language.verify(file, BALLOT_MESH)["status"] == told["status"]
-    mesh = BallotMesh(4, form={9: Request, 10: Request2}[case["mesh_version"]])
+    mesh = BallotMesh(4, form=FORMS[case["mesh_version"]])
     for peer, answer in zip(mesh.peers, case["answers"], strict=True):
         peer.answer = ... if answer == "(hangs)" else answer
     mesh.open(**case["how"])

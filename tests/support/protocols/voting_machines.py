@@ -37,6 +37,7 @@ from protocols.voting.requests import (
     REQUEST_DOMAIN,
     Request,
     Request3,
+    Request4,
     decode_request,
     options_hash,
 )
@@ -289,7 +290,9 @@ class BallotPeer(Peer):
             self.jobs.append(effect.job)
             if self.answer is not Ellipsis:  # else it never answers
                 value = b"" if self.answer is None else encode(self.answer)
-                self.mesh.later(self.delay_ns, self, commands.CastAnswer(effect.job.ballot, value))
+                agent = f"juror-{effect.job.place}"
+                cast = commands.CastAnswer(effect.job.ballot, value, agent=agent)
+                self.mesh.later(self.delay_ns, self, cast)
         elif isinstance(effect, Emit):
             self.told(effect.event)
 
@@ -324,7 +327,7 @@ class BallotMesh(Mesh[BallotPeer]):
 
     kind: type[BallotPeer] = BallotPeer
 
-    def __init__(self, n: int, outsiders: int = 0, form: type[Request] = Request3) -> None:
+    def __init__(self, n: int, outsiders: int = 0, form: type[Request] = Request4) -> None:
         self.form = form
         super().__init__((self.kind(self, place) for place in range(n + outsiders)), TICK_NS, 0)
         self.n = n
@@ -344,11 +347,11 @@ class BallotMesh(Mesh[BallotPeer]):
             self.peers[by].submit(msgspec.structs.replace(command, **changes))
 
     def _question_of(
-        self, command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring
+        self, command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, _: bool
     ) -> tuple[Question, Request]:
         """The question, as the releases that wrote this form of request signed it."""
-        asked, request = question_of(command, roll, number, keyring)
-        if self.form is Request3:
+        asked, request = question_of(command, roll, number, keyring, self.form is Request4)
+        if self.form in (Request3, Request4):
             return asked, request
         options = asked.options
         if self.form is Request:

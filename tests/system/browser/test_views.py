@@ -180,6 +180,7 @@ def test_a_decision_shows_its_dissent_and_a_certificate_that_verifies(page, clie
     row.get_by_role("link").click()
     stance = "dissentsdoubtful" if decision.dissent else "no answer"
     expect(rows(page, "By voter", "peer-2")).to_contain_text(stance)
+    expect(group(page, "By voter")).to_contain_text(decision.votes[0].agent)
     expect(group(page, "By voter")).not_to_contain_text("Confidence")
     expect(group(page, "Verification")).to_contain_text("valid")
     with page.expect_download() as download:

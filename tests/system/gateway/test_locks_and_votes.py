@@ -32,6 +32,9 @@ def test_a_vote_returns_its_choice_and_its_certificate(connect, mint):
     assert told["relies_on"] == []
     assert (told["status"], told["choice"], len(told["votes"])) == ("certified", 3, 1)
     assert voter.post("/v1/votes", json=wanted | {"independent": False}).json()["leading"] == 3
+    on_field = voter.post("/v1/votes", json=wanted | {"on": "sum"}).json()
+    assert "on the field 'sum'" in on_field["why"]
+    assert (on_field["votes"][0]["whole"], bool(told["votes"][0]["agent"])) == (3, True)
     assert base64.b64decode(told["certificate"])
     assert refusal(voter.post("/v1/votes", json=wanted | {"rule": "x"})) == (422, "InvalidBallot")
     assert refusal(voter.post("/v1/votes", json={"skill": "charge"})) == (403, "Forbidden")

@@ -37,7 +37,7 @@ from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.sources import UNKNOWN, Sources, merged, of_peers
 from protocols.tasks.causes import origin_in, with_vector
-from protocols.tasks.commands import CancelTasks, SubmitTasks, TaskSpec
+from protocols.tasks.commands import CancelTasks, SeatVoter, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     AttemptsFailed,
     ChildrenAccepted,
@@ -47,6 +47,7 @@ from protocols.tasks.events import (
     TasksAccepted,
     TasksSettled,
 )
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.options import VoterTerms
 from protocols.tasks.rows.tables import decoded
 from protocols.tasks.skill_specs import version_order
@@ -66,7 +67,7 @@ from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
 from protocols.voting.requests import CLOSE_MOST_MS, ORIGIN_LIMIT
 from protocols.voting.rules import CERTIFIED
-from protocols.wire import encode
+from protocols.wire import NAME_LIMIT, encode
 
 PEER = "peer"
 """No two voters are the same peer in any ballot."""
@@ -132,6 +133,7 @@ class Wanted(msgspec.Struct, forbid_unknown_fields=True):
     may_close_early: bool = False
     is_version_implied: bool = False
     independent: bool | None = None
+    on: Annotated[str, msgspec.Meta(max_length=NAME_LIMIT)] = ""
     origin: Annotated[bytes, msgspec.Meta(max_length=ORIGIN_LIMIT)] = b""
 
 
@@ -538,6 +540,7 @@ class BallotService:
             grace_ms=GRACE_MS if wanted.may_close_early else 0,
             origin=_with_callers_vector(wanted.origin),
             is_independent=wanted.independent is not False,
+            on=wanted.on,
         )
 
     # From the core.
@@ -570,6 +573,7 @@ class BallotService:
             priority=0 if terms is None else origin_in(terms.cause).priority,
             voter=msgspec.UNSET if terms is None else terms,
         )
+        self._driver.submit(SeatVoter(keyed_id(task.space, task.key), job.place))
         try:
             # Nobody else can answer in this voter's name, so it must not wait for a partition.
             self._driver.submit(
@@ -644,9 +648,12 @@ class BallotService:
         replicas = of_peers(*self._core.tasks.replicas_for(end.task))
         if not is_from_here or {*replicas} <= {*sources}:
             sources = merged(sources, replicas, answering.replicas)
+        agent = self._core.tasks.voter_agent(end.task)
         if end.state == "done":
-            value = bytes(end.value)
-            self._driver.submit(CastAnswer(ballot, value, end.confidence, sources=sources))
+            cast = CastAnswer(
+                ballot, bytes(end.value), end.confidence, sources=sources, agent=agent
+            )
+            self._driver.submit(cast)
             return
         self._driver.submit(
             CastAnswer(
@@ -657,6 +664,7 @@ class BallotService:
                 is_cut_short=True,
                 is_outage=re.search(OUTAGE_LINE, end.error_message) is not None,
                 sources=end.sources,
+                agent=agent,
             )
         )
 
@@ -702,7 +710,10 @@ class BallotService:
         tasks = self._core.tasks
         full = {each[:2] for each in tasks.occupancy if 0 < each.slots <= each.running}
         waiting = {
-            task for task, each in self._tasks.items() if (each.job.skill, each.job.version) in full
+            task
+            for task, each in self._tasks.items()
+            if (skill := (each.job.skill, each.job.version)) in full
+            or tasks.is_voter_agent_busy(task, *skill)
         }
         ballots = {_ballot_of(key) for key, skill in tasks.waiting_calls() if skill in full}
         callers = {task for task, each in self._tasks.items() if each.job.ballot in ballots}

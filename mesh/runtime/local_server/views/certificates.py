@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.definitions.limits import UNDECODABLE
 from mesh.local.deciding import LACKS_ANSWERS, LACKS_PROVIDER, PRINCIPAL_PREFIX, UNKNOWN_PARTIES
 from protocols import sources
 from protocols.identity import Ed25519Keyring, text_id
@@ -21,8 +22,16 @@ from protocols.quorum import quorum
 from protocols.voting.answers import UNAVAILABLE, Answered, SignedAnswer, choices_in
 from protocols.voting.certificate import Decision, verify
 from protocols.voting.counting.parties import countable, deciders, in_the_way, sources_of
-from protocols.voting.normalising import NUMBERS, choice_of, normalised_text, number_value
-from protocols.voting.requests import Request3
+from protocols.voting.normalising import (
+    NUMBERS,
+    NoAnswer,
+    choice_of,
+    compared_in,
+    normalised_text,
+    number,
+    number_value,
+)
+from protocols.voting.requests import Request3, field_of
 from protocols.voting.rules import CERTIFIED, MEDIAN, NO_CHOICE, number_choice, parse_rule
 from protocols.voting.rules import tally as count
 from protocols.wire import encode
@@ -91,6 +100,7 @@ def described(
         "look_alikes": look_alikes(answer for answer, _ in counts),
         "rule": request.rule,
         "compared": request.folding,
+        **({"on": on} if (on := field_of(request)) else {}),
         "skill": f"{request.skill}@{request.version}",
         "input": _decoded(decision.question),
         "opener": text_id(request.opener),
@@ -192,6 +202,12 @@ def _vote(
         said = [_said(decision, answer) for answer in answered.answers]
         return vote | {"answer": None, "contradicts": said, "confidence": None}
     answer = answered.answers[0]
+    if agent := answer.agent:
+        vote["agent"] = agent if agent.isprintable() else ascii(agent)
+    if answer.given and not answer.is_invalid and field_of(decision.request):
+        # A dishonest voter can sign any text as its whole answer.
+        is_true = _stands_for(decision, _spelling(decision, answer), answer.vote)
+        vote["whole"] = _text(decision, answer.given) if is_true else None
     if answer.vote == NO_CHOICE and not answer.is_invalid:
         return vote | {"answer": None, "abstains": True, "confidence": None}
     confidence = answer.confidence / 1_000 if answer.confidence >= 0 else None
@@ -200,17 +216,38 @@ def _vote(
 
 def _spelled(decision: Decision, options: Sequence[bytes]) -> Any:
     """Return the winner as the caller wrote it, or else as most of its voters did."""
-    winner, folding = decision.tally.choice, decision.request.folding
+    winner = decision.tally.choice
+    if decision.request.folding in NUMBERS:
+        return _shown(decision, winner)
     spellings = Counter(
-        decision.texts.get(each.answers[0].given or winner, b"")
-        for each in decision.answers
-        if each.counted == winner
+        _spelling(decision, each.answers[0]) for each in decision.answers if each.counted == winner
     )
     for text in (*options, *(text for text, _ in spellings.most_common())):
         # A dishonest voter can sign any text as its spelling.
-        if choice_of(normalised_text(text, folding)) == winner:
+        if _stands_for(decision, text, winner):
             return _decoded(text)
     return _shown(decision, winner)
+
+
+def _spelling(decision: Decision, answer: SignedAnswer) -> bytes:
+    """Return the compared part of an answer as its voter has written it, if the file has that."""
+    text = decision.texts.get(answer.given or answer.vote, b"")
+    if not (answer.given and (on := field_of(decision.request))):
+        return text
+    try:
+        return encode(compared_in(msgspec.msgpack.decode(text), on))
+    except (NoAnswer, TypeError, *UNDECODABLE):
+        return b""
+
+
+def _stands_for(decision: Decision, text: bytes, choice: bytes) -> bool:
+    """Return whether an encoded value counts as this choice."""
+    if (folding := decision.request.folding) not in NUMBERS:
+        return choice_of(normalised_text(text, folding)) == choice
+    try:
+        return number(msgspec.msgpack.decode(text), folding) == choice
+    except (NoAnswer, TypeError, *UNDECODABLE):
+        return False
 
 
 def _said(decision: Decision, answer: SignedAnswer) -> Any:

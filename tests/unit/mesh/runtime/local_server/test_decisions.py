@@ -33,7 +33,7 @@ def test_only_the_same_is_counted_as_the_same(
     answers: list[object], status: str, outcome: object
 ) -> None:
     told = decided(*answers)
-    assert (told["status"], told["outcome"], told["compared"]) == (status, outcome, "text-2")
+    assert (told["status"], told["outcome"], told["compared"]) == (status, outcome, "text-3")
 
 
 def test_answers_that_look_alike_are_told_apart() -> None:
@@ -101,5 +101,5 @@ def test_a_timeout_is_no_abstention(last, status):
 
 
 def test_the_choice_is_the_commonest_spelling():
-    told = decided("/DATA/q3.csv", "/Data/Q3.CSV", "/data/q3.csv", "/Data/Q3.CSV")
-    assert (told["choice"], told["outcome"], told["margin"]) == ("/Data/Q3.CSV", "/data/q3.csv", 4)
+    told = decided("/DATA/qa.csv", "/Data/QA.CSV", "/data/qa.csv", "/Data/QA.CSV")
+    assert (told["choice"], told["outcome"], told["margin"]) == ("/Data/QA.CSV", "/data/qa.csv", 4)
