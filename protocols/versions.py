@@ -51,6 +51,8 @@ INTRODUCED: dict[str, int] = {
     "board.retired": 15,
     "board.floor-raised": 15,
     "voting.request-4": 15,
+    "tasks.approval-wanted": 15,
+    "tasks.approval-told": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

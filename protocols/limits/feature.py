@@ -6,6 +6,8 @@ from protocols.limits.cache import Cache
 from protocols.limits.cache_checks import IS_CACHED, CacheChecks
 from protocols.limits.checks import LimitChecks
 from protocols.limits.messages import (
+    ApprovalTold,
+    ApprovalWanted,
     CacheTold,
     CacheWanted,
     PermitsWanted,
@@ -15,6 +17,7 @@ from protocols.limits.messages import (
     SwapRegister,
     SwapWanted,
 )
+from protocols.limits.money.approvals import Approvals
 from protocols.limits.money.budgets import Budgets
 from protocols.limits.money.extras import ExtraCosts
 from protocols.limits.money.ledger import Ledger
@@ -48,10 +51,10 @@ def attach_limits(engine: Engine) -> Limits:
     registers = Registers(context.leaders, engine.rng, context.outbox)
     settlements, subtotals = UncommittedSettlements(context), Subtotals(context)
     settlements.add_chores(hooks.chores)
-    ledger = Ledger(context, gate, engine.local)
+    ledger, approvals = Ledger(context, gate, engine.local), Approvals(context)
     budgets = Budgets(
         context, gate, registers, settlements, subtotals, engine.attempts, engine.submissions,
-        engine.local, ledger, SharedBudgets(context, gate, engine.expiring),
+        engine.local, ledger, SharedBudgets(context, gate, engine.expiring), approvals,
     )  # fmt: skip
     extras = ExtraCosts(context, gate, ledger, registers, engine.outcomes)
     permits, rates = Permits(context, engine.local, gate, registers), Rates(gate, registers)
@@ -76,13 +79,16 @@ def attach_limits(engine: Engine) -> Limits:
     hooks.messages[SwapWanted] = rows.wanted
     hooks.messages[SwapAnswer] = work.swapped
     hooks.messages[PermitsWanted] = work.called
+    hooks.messages[ApprovalWanted] = work.approval_wanted
+    hooks.messages[ApprovalTold] = work.approval_told
+    hooks.chores[SEND].append(Chore(approvals.work_lists(), approvals.send))
 
     reports = SpendingReports(context, gate, ledger, engine.expiring)
     hooks.messages[SpendingReport] = reports.received
     hooks.messages[SpendingAck] = reports.acknowledged
     hooks.chores[BEFORE_ADVANCE].append(Chore(reports.work_lists(), reports.enter))
     hooks.chores[SEND].append(Chore(reports.work_lists(), reports.send))
-    hooks.parts += (rows, subtotals, settlements, permits, reports)
+    hooks.parts += (rows, subtotals, settlements, permits, reports, approvals)
     return Limits(registers, budgets, extras)
 
 

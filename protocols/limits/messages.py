@@ -1,12 +1,13 @@
 """The messages about registers, spending and the cache, and a client's command for a register."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
 from mesh.definitions.extra_costs import Extras
+from mesh.definitions.limits import UNITS
 from protocols.sources import SourcesField
-from protocols.tasks.bounds import Amount, Amounts, Bills, Duration
+from protocols.tasks.bounds import Amount, Amounts, Bills, Budget, Duration
 from protocols.tasks.messages import NIL, DigestField, PartitionField, TaskId
 from protocols.wire import CountField, Message, NameField
 
@@ -78,6 +79,33 @@ class SpendingAck(Message, frozen=True, array_like=True, tag="tasks.spending-ack
     extras: Extras | None = None
 
 
+class ApprovalWanted(Message, frozen=True, array_like=True, tag="tasks.approval-wanted"):
+    """Has the task `host` ask people for more of a budget that a voter has found used up.
+
+    See `money/approvals.py`. `name` identifies the request, and `since_ms` the budget's register.
+    The budget is used up in `unit`, after it has been raised `raised` times.
+    """
+
+    partition: PartitionField
+    name: NameField
+    host: TaskId
+    budget: Budget
+    unit: Annotated[int, msgspec.Meta(ge=0, lt=len(UNITS))]
+    raised: Amount
+    since_ms: Amount
+
+
+class ApprovalTold(Message, frozen=True, array_like=True, tag="tasks.approval-told"):
+    """People's answer to an `ApprovalWanted`. Until there is one, nothing is sent.
+
+    Or else its host is ``elsewhere``, in the `partition` that this names, or ``unknown``.
+    """
+
+    partition: PartitionField
+    name: NameField
+    verdict: Literal["yes", "no", "elsewhere", "unknown"]
+
+
 class PermitsWanted(Message, frozen=True, array_like=True, tag="tasks.permits-wanted"):
     """Asks a leader to update its partitions' counts of permits under one concurrency limit.
 
@@ -123,6 +151,7 @@ class SwapRegister(msgspec.Struct, frozen=True):
 
 KINDS = (
     SwapWanted, SwapAnswer, SpendingReport, SpendingAck, PermitsWanted, CacheWanted, CacheTold,
+    ApprovalWanted, ApprovalTold,
 )  # fmt: skip
-FROM_LEADERS = (PermitsWanted, SpendingAck, SwapAnswer)
+FROM_LEADERS = (ApprovalTold, PermitsWanted, SpendingAck, SwapAnswer)
 """Only a partition's leader sends these, so the sender must have the right to hold replicas."""

@@ -2,7 +2,13 @@
 
 from collections.abc import Sequence
 
-from protocols.limits.messages import PermitsWanted, SwapAnswer, SwapRegister
+from protocols.limits.messages import (
+    ApprovalTold,
+    ApprovalWanted,
+    PermitsWanted,
+    SwapAnswer,
+    SwapRegister,
+)
 from protocols.limits.money.budgets import Budgets
 from protocols.limits.money.extras import ExtraCosts
 from protocols.limits.money.settlements import UncommittedSettlements
@@ -81,6 +87,16 @@ class LimitWork(GatePart):
         """Handle another leader's request to update the register of a concurrency limit."""
         self.due = 0
         self._permits.called(message)
+
+    def approval_wanted(self, link: bytes, message: ApprovalWanted, now: Now) -> None:
+        """Ask people for more of a budget on behalf of a voter, or tell it what they have said."""
+        self.due = 0
+        self._budgets.approval_wanted(link, message, now)
+
+    def approval_told(self, link: bytes, message: ApprovalTold, now: Now) -> None:
+        """Retry the reservations of the voters that have waited for this answer."""
+        self.due = 0
+        self._budgets.approval_told(link, message)
 
     def before_observers(self, now: Now) -> None:
         """Touch the tasks whose booked time has come, and report the released permits."""

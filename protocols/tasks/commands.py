@@ -281,7 +281,10 @@ class JobsWaiting(msgspec.Struct, frozen=True):
 
 
 class JobsDelayed(msgspec.Struct, frozen=True):
-    """Extend these attempts' timeouts, because the connection to their worker has delayed data."""
+    """Extend these attempts' timeouts by a wait that is not their fault.
+
+    The connection to their worker has delayed data, or they are a voter's and await more budget.
+    """
 
     jobs: tuple[tuple[bytes, str, int], ...]
     delay_ns: int

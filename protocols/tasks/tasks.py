@@ -87,7 +87,8 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
 from protocols.tasks.state.chain_growth import Runaway
 from protocols.tasks.state.commit_outbox import CommitOutbox
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.people import ANSWER_TO
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.agent_breakers import AgentBreakers
 from protocols.tasks.worker.board_claims import BoardClaims
@@ -603,6 +604,18 @@ class Tasks(Generic[F]):
     def is_voter_agent_busy(self, task: str, skill: str, version: str) -> bool:
         """Return whether the one of several agents that a voter's task needs has no free slot."""
         return self._worker.voters.is_waiting(task, self._worker.fitting(skill, version, ()))
+
+    def awaiting_approval(self, task: str) -> list[Task]:
+        """Return a task's unfinished run if part of it waits for people to raise a budget.
+
+        Only tasks that this peer leads are seen. The caller must not modify them.
+        """
+        store, ids, run = self._store, [task], []
+        for each in ids:
+            if (found := store.tasks.get(each)) is not None and found.state in UNFINISHED:
+                run.append(found)
+                ids += store.children.get(each, ())
+        return run if any(it.waits_for.startswith(ANSWER_TO) for it in run) else []
 
     def voter_above(self, task: str) -> Task | None:
         """Return the unfinished voter task at the root of a local task's run. Do not modify it."""

@@ -153,7 +153,9 @@ class Origins:
         for budget in terms.budgets:
             is_runs = budget.run or budget.principal.startswith(VOTE_ACCOUNTS)
             if is_runs or not is_shared(budget, cause):
-                cause = passed_on("post", cause, budget=replace(budget, spared=0))
+                # Only voters have their run ask for more. A chain may outlive it.
+                shared = replace(budget, spared=0, asks=budget.asks and not budget.run)
+                cause = passed_on("post", cause, budget=shared)
         value = answer(_with(arguments, "cause", cause))
         return await value if isawaitable(value) else value
 

@@ -22,7 +22,7 @@ refused after a minute without progress. A lost voter can leave an amount reserv
 so leaders renew what their tasks hold. Other requests wait for a minute if nobody does, and for 15
 minutes without progress otherwise. These refusals name the reservations as the cause. An exhausted
 budget refuses reservations, or asks people for more with one question for all that wait at a
-leader.
+leader. Voters have another partition ask for them (`approvals.py`).
 
 A spent budget refuses new runs. A run that has begun, and has spent nothing in the exhausted unit,
 may still make calls (`exemptions.py`). A reaction to a delete has the allowance of an undo
@@ -40,14 +40,17 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from operator import neg, sub
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.limits import AMOUNT_LIMIT, BUDGETS_PREFIX, PEOPLE, USD
 from protocols.errors import Refused
+from protocols.limits.messages import ApprovalTold, ApprovalWanted
 from protocols.limits.money import legacy
 from protocols.limits.money.advice import advice_for, verdict_on
+from protocols.limits.money.approvals import APPROVALS, Approvals
 from protocols.limits.money.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
 from protocols.limits.money.exemptions import with_exemptions
 from protocols.limits.money.head_starts import HeadStarts
@@ -81,7 +84,7 @@ from protocols.tasks.bounds import (
     plus,
     total,
 )
-from protocols.tasks.commands import TaskSpec
+from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import GIVEN_UP, Attempts
@@ -98,7 +101,7 @@ from protocols.tasks.state.contributions import (
 )
 from protocols.tasks.state.failures import EXCEEDED
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.people import Put
+from protocols.tasks.state.people import ANSWER_TO, Put
 from protocols.tasks.state.quote_holds import QuoteHold
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import (
@@ -131,6 +134,10 @@ UNCHARGED_MS = 1000
 RETURNED_NS = 3 * SECOND_NS
 """An attempt that has ended during an outage sends its outcome within this time of its return."""
 YES = msgspec.Raw(encode("yes"))
+Verdict = Literal["yes", "no", "unknown"]
+VERDICTS: dict[bool | None, Verdict | None] = {True: "yes", False: "no", None: None}
+SPACE = "default"
+"""The space of a question that no task has asked."""
 REJOINING_NS = 5 * SECOND_NS
 """A redrive resumes a turn before its caller, whose budget it may raise within this time."""
 
@@ -191,7 +198,9 @@ class Budgets:
         local: LocalStore,
         ledger: Ledger,
         shared: SharedBudgets,
+        approvals: Approvals,
     ) -> None:
+        self._approvals = approvals
         self._context = context
         self._local = local
         self._ledger = ledger
@@ -492,7 +501,9 @@ class Budgets:
                     task.waits_for = "its partition, which stores what it reserves"
                     return task.id
                 if budget.principal not in want.drawn or more != NOTHING:
-                    self._draw(want, Draw(task, budget, more, is_new, self._may_block(want)), now)
+                    asks_in = self._asks_in(task, budget) if budget.asks_for_calls else None
+                    draw = Draw(task, budget, more, is_new, self._may_block(want), asks_in)
+                    self._draw(want, draw, now)
                     return ""
             elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
                 return obstacle
@@ -588,32 +599,32 @@ class Budgets:
         if shared and shared.is_refused and budget.asks_for(unit):
             advice = NOT_APPROVED
         elif budget.asks_for(unit) and budget.limits[unit]:
-            asked = [it for it in enumerate(budget.limits) if budget.asks_for(it[0])]
-            # The text identifies the question, so rewording it would lose the open ones.
-            more = [in_fixed_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
-            subject = self._name(budget, task, short, in_fixed_words)
-            text = f"The{subject[3:]} is at its end. Allow {' and '.join(more)} more?"
-            key = f"budget/{keyed_id(str(since), text)}"
-            asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
-            self._submissions.partitions.page_in_beside(task, asking, now)
-            if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
-                asking = self._submissions.id_below(task, task.envelope.space, key)
-                self._submissions.partitions.page_in_beside(task, asking, now)
-            if budget.principal:
-                asking = self._shared_question(budget.principal, key, asking)
-            question = self._store.tasks.get(asking)
-            may_ask = shared is None or shared.partition == task.partition
-            if may_ask and (question is None or question.is_unasked):
-                self._ask(task, key, text, now)
-            if question is None or question.is_unasked or question.state in UNFINISHED:
-                task.waits_for = f"an answer to: {text}"
+            asks_in = self._asks_in(task, budget)
+            own = task.partition if asks_in is None else asks_in
+            may_ask = shared is None or shared.partition == own
+            text, key = self._question_for(task, budget, short, since)
+            if asks_in is None:
+                asking, is_approved = self._ask_here(task, budget, text, key, may_ask, now)
+            else:
+                own_id = keyed_id(SPACE, key)
+                host = _host_of(task, budget) or own_id
+                asking, is_approved = f"{key}/{host}", None
+                if may_ask:
+                    partition = self._context.leaders.partition_of(host)
+                    wanted = ApprovalWanted(
+                        partition, asking, host, budget, unit, short.raised, since
+                    )
+                    is_approved = self._approvals.verdict(wanted, own_id, now)
+            if is_approved is None:
+                task.waits_for = ANSWER_TO + text
                 if not want.has_asked_people:
                     want.has_asked_people = True
                     self._gate.recheck((task,))
                 if not budget.principal:
                     self._gate.backlog.set_aside(task)
                 return asking
-            if question.value == YES:
+            if is_approved:
+                task.waits_for = ""
                 return None
             advice = NOT_APPROVED
             if register and shared:
@@ -628,6 +639,100 @@ class Budgets:
         else:
             self._refuse(want, f"{name} is held by other reservations ({told}): {STUCK}", now)
         return ""
+
+    # Questions to people.
+
+    def _asks_in(self, task: Task, budget: Budget) -> int | None:
+        """Return the partition that asks people for a voter (`approvals.py`), or else None."""
+        is_remote = budget.run or (budget.principal and is_voting(task.envelope))
+        if not (is_remote and self._context.version.allows(APPROVALS)):
+            return None
+        return self._context.leaders.partition_of(_host_of(task, budget) or task.id)
+
+    def _question_for(
+        self, task: Task | None, budget: Budget, short: Shortage, since: int
+    ) -> tuple[str, str]:
+        """Return the text and the key of the question whether to raise a budget."""
+        asked = [it for it in enumerate(budget.limits) if budget.asks_for(it[0])]
+        # The text identifies the question, so rewording it would lose the open ones.
+        more = [in_fixed_words(*it) for it in asked if 0 < it[1] < AMOUNT_LIMIT]
+        subject = self._name(budget, task, short, in_fixed_words)
+        text = f"The{subject[3:]} is at its end. Allow {' and '.join(more)} more?"
+        return text, f"budget/{keyed_id(str(since), text)}"
+
+    def _ask_here(
+        self, task: Task, budget: Budget, text: str, key: str, may_ask: bool, now: Now
+    ) -> tuple[str, bool | None]:
+        """Find or ask a question beside a task. Return its id, and `_is_approved` for it."""
+        asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
+        self._submissions.partitions.page_in_beside(task, asking, now)
+        if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
+            asking = self._submissions.id_below(task, task.envelope.space, key)
+            self._submissions.partitions.page_in_beside(task, asking, now)
+        if budget.principal:
+            asking = self._shared_question(budget.principal, key, asking)
+        question = self._store.tasks.get(asking)
+        if may_ask and (question is None or question.is_unasked):
+            self._ask(task, key, text, now)
+        return asking, _is_approved(question)
+
+    def approval_wanted(self, link: bytes, wanted: ApprovalWanted, now: Now) -> None:
+        """Ask people on behalf of a voter, as its host would. Reply once they have answered."""
+        number, partitions = wanted.partition, self._context.partitions
+        if (led := partitions.by_number.get(number)) is None:
+            return
+        if (forward := led.forward(wanted.host)) is not None:
+            told = ApprovalTold(forward.partition, wanted.name, "elsewhere")
+            self._context.outbox.send(link, told)
+        elif wanted.budget.principal and partitions.page_in_ancestors(wanted.host, number, now):
+            host = partitions.resident(wanted.host, number)
+            verdict = self._verdict(host, wanted, now)
+            if verdict is not None:
+                told = ApprovalTold(number, wanted.name, verdict)
+                self._context.outbox.send_for(number, link, told)
+
+    def _verdict(self, host: Task | None, wanted: ApprovalWanted, now: Now) -> Verdict | None:
+        budget, short = wanted.budget, Shortage(wanted.unit, True, 0, 0, wanted.raised)
+        if budget.run:
+            return "no" if host is None else self._verdict_of_run(host, budget, short, now)
+        text, key = self._question_for(None, budget, short, wanted.since_ms)
+        if wanted.host == keyed_id(SPACE, key):
+            if host is None:
+                self._ask_alone(wanted.partition, key, text, now)
+            return VERDICTS[_is_approved(host)]
+        if host is None:
+            return "unknown"
+        return VERDICTS[self._ask_here(host, budget, text, key, host.state in UNFINISHED, now)[1]]
+
+    def _verdict_of_run(
+        self, payer: Task, shared: Budget, short: Shortage, now: Now
+    ) -> Verdict | None:
+        """Ask the question that a run asks for itself, and raise its budget if people agree."""
+        if payer.account.raised > short.raised:
+            return "yes"
+        own = [it for it in payer.bounds.budgets if it.asks and not (it.principal or it.payer)]
+        if not own or payer.state not in UNFINISHED or payer.account.raised < short.raised:
+            return "no"
+        budget = replace(own[-1], is_undoing=shared.is_undoing)
+        text, key = self._question_for(payer, budget, short, payer.accepted_wall)
+        if is_approved := self._ask_here(payer, budget, text, key, True, now)[1]:
+            self._gate.note(payer, raised=short.raised + 1)
+            self._gate.write()
+            self._changed[payer.id] = None
+        return VERDICTS[is_approved]
+
+    def approval_told(self, link: bytes, told: ApprovalTold) -> None:
+        """Retry the voters' reservations once people have answered for them."""
+        if self._approvals.told(link, told):
+            self.retry((told.name,))
+
+    def _ask_alone(self, partition: int, key: str, text: str, now: Now) -> None:
+        spec = TaskSpec(PEOPLE, msgspec.Raw(encode(Put(text, ("yes", "no")))), key=key, space=SPACE)
+        command = SubmitTasks(0, (spec,))
+        with suppress(Refused):  # The voter's leader asks again.
+            planned = self._submissions.checks.plan(command, now)
+            assert not isinstance(planned, bytes), "every leader knows that skill"
+            self._submissions.accept(command, planned, partition, self._context.me, now)
 
     def _shared_question(self, principal: str, key: str, own: str) -> str:
         """Return the id of this question if this peer asked it in any partition, or else `own`."""
@@ -652,7 +757,7 @@ class Budgets:
     def _name(
         self,
         budget: Budget,
-        task: Task,
+        task: Task | None,
         short: Shortage,
         words: Callable[[int, int], str] = in_words,
     ) -> str:
@@ -661,7 +766,7 @@ class Budgets:
             whose = f"the voters of task {budget.principal.split('/')[2]}"
         if budget.run:
             whose = f"task {budget.run}"
-        if not budget.principal:
+        if task is not None and not budget.principal:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
         limit = words(short.unit, budget.limit(short.unit, short.raised))
@@ -916,7 +1021,8 @@ class Budgets:
         if tasks := self._head_starts.take_deferred(name):
             self._give_back(Settlement(name, draw.task, only(CALLS, tasks), NOTHING))
         self._drawing[draw] = want
-        want.task.waits_for = f"the budget of {name!r}"
+        if not want.task.waits_for.startswith(ANSWER_TO):
+            want.task.waits_for = f"the budget of {name!r}"
         if draw.need != NOTHING and (subtotal := self._subtotals.of(draw.task, name)) is not None:
             draw.subtotal = subtotal
             subtotal.pending += 1
@@ -1319,6 +1425,18 @@ class Budgets:
             tab = task.account.tab
             if tab is not None and task not in self._gate.touched:
                 assert _is_open(task, tab), "tabs-close: one has outlived its attempt"
+
+
+def _host_of(task: Task, budget: Budget) -> str:
+    """Return the task that asks people for a voter, or "" if its vote is held by a client."""
+    return budget.run or task.bounds.asker
+
+
+def _is_approved(question: Task | None) -> bool | None:
+    """Return whether people have agreed to raise a budget, or None if they have not answered."""
+    if question is None or question.is_unasked or question.state in UNFINISHED:
+        return None
+    return question.value == YES
 
 
 def _forgotten(budget: Budget) -> str:

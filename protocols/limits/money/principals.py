@@ -43,6 +43,7 @@ class Draw(msgspec.Struct, eq=False):
     """A task's request to reserve an amount of a principal's budget.
 
     If it is refused, `shortage` says why. If it is granted, it counts in `subtotal`.
+    `asks_in` is the partition that would ask people for more, if that is not its task's.
     """
 
     task: Task
@@ -50,6 +51,7 @@ class Draw(msgspec.Struct, eq=False):
     need: Amounts
     is_new: bool
     may_block: bool = False
+    asks_in: int | None = None
     shortage: Shortage | None = None
     subtotal: Subtotal | None = None
 
@@ -121,7 +123,8 @@ class Principal(Register):
             if draw.task.state not in UNFINISHED:
                 draw.need = NOTHING
             budget = msgspec.structs.replace(draw.budget, payer="")
-            partition = draw.task.partition if budget.asks_for_calls else 0
+            partition = draw.task.partition if draw.asks_in is None else draw.asks_in
+            partition = partition if budget.asks_for_calls else 0
             demand = Demand(budget, draw.need, draw.is_new, draw.may_block, partition)
             if len(equal) < DRAWS_LIMIT or (demand, source) in equal:
                 equal.setdefault((demand, source), []).append(draw)

@@ -13,6 +13,7 @@ would stop the rest of the run during every vote, even a free one.
 from msgspec.structs import replace
 
 from mesh.definitions.limits import BUDGETS_PREFIX
+from protocols.limits.money.approvals import APPROVALS
 from protocols.limits.money.balances import Balance, Change, applied, balance_in, stamped
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import RUN_ACCOUNTS, Amounts, Budget, plus
@@ -36,6 +37,7 @@ class SharedBudgets:
 
     def __init__(self, context: LeaderContext, gate: Gate, expiring: ExpiringValues) -> None:
         self._partitions = context.partitions
+        self._version = context.version
         self._gate = gate
         self._expiring = expiring
         self.time_ms = 0
@@ -60,7 +62,8 @@ class SharedBudgets:
         value = encode(replace(balance, raised=payer.account.raised, changed_ms=changed_ms))
         self._expiring.put(payer.partition, BUDGETS_PREFIX + name, value, CHAIN_NS, now)
         self._gate.note(payer, has_register=True)
-        return Budget(budget.limits, False, name, is_undoing=budget.is_undoing)
+        asks = budget.asks and not budget.is_callers and self._version.allows(APPROVALS)
+        return Budget(budget.limits, asks, name, is_undoing=budget.is_undoing)
 
     def change(self, payer: Task, change: Change, held: Amounts) -> None:
         """Record in a shared budget what one of its run's own tasks has settled and reserved."""

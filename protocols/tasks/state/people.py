@@ -18,6 +18,8 @@ from protocols.wire import NameField, TextField, encode
 VERSION = "1"
 PLACE = "1"
 """The place of the question among the steps of such a task."""
+ANSWER_TO = "an answer to: "
+"""How the `waits_for` text begins of a task that waits for people to raise a budget."""
 DURATION = Annotated[int, msgspec.Meta(ge=0, le=2**40)]
 
 

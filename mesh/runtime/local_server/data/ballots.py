@@ -37,7 +37,7 @@ from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.sources import UNKNOWN, Sources, merged, of_peers
 from protocols.tasks.causes import origin_in, with_vector
-from protocols.tasks.commands import CancelTasks, SeatVoter, SubmitTasks, TaskSpec
+from protocols.tasks.commands import CancelTasks, JobsDelayed, SeatVoter, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     AttemptsFailed,
     ChildrenAccepted,
@@ -88,6 +88,10 @@ RELOAD_S = 10.0
 """How long a voter waits for a skill that it has hosted before, or hosts in another version."""
 TOO_LATE = "the vote has ended without this voter, and its chain pays for no later work"
 NO_RETRY = "the vote has ended without this voter, so it does not run again"
+STILL_WAITING = (
+    "the voters still waited for more budget or for a slot when the vote's time was up, so there "
+    "is no decision; `mesh questions` shows what people are asked"
+)
 REASONS_KEPT = 1_000
 """Ballots of which it is remembered why this peer abstained; the oldest make room."""
 
@@ -162,8 +166,7 @@ class _Answering(msgspec.Struct):
     @property
     def is_in_chain(self) -> bool:
         """Whether a posted chain pays. Its bill has only what voters spend until the decision."""
-        terms = decoded(self.job.origin, VoterTerms, VoterTerms()) if self.job.origin else None
-        return terms is not None and bool(origin_in(terms.cause).posts)
+        return bool(origin_in(_terms_in(self.job.origin).cause).posts)
 
 
 class _Waiting:
@@ -285,6 +288,7 @@ class BallotService:
                 command = self._command(request, wanted)
         line = self._line_of(command.skill)
         line.callers += 1
+        began = self._waits.time()
         try:
             end, lacking = await self._vote(request, wanted, command, line)
         finally:
@@ -304,6 +308,9 @@ class BallotService:
             told["why"] += f" (at {self._views.name_of(self._me)}: {own})"
         is_certified = decision.tally.status == CERTIFIED
         if not is_certified and (lacks := lack_in(decision)):
+            waited_ms = (self._waits.time() - began + REPORT_S) * 1000 - wanted.close_ms
+            if _may_ask(wanted.origin) and 0 < min(_spare_ms(wanted), CLOSE_MOST_MS) <= waited_ms:
+                raise Refused("NoDecision", STILL_WAITING)
             told["lacks"] = lacks
         elif not is_certified and (shared := shared_in(decision, self._views.name_of)):
             told[SHARED_SOURCES] = shared
@@ -386,16 +393,17 @@ class BallotService:
     async def _queue(self, request: int, wanted: Wanted, line: Line) -> None:
         """Open a ballot in its turn, or when only the time for voting and settling is left."""
         began = self._waits.time()
-        spare_ms = max(0, wanted.total_ms - wanted.close_ms - LEFT_NS // MILLISECOND_NS)
+        spare_ms = _spare_ms(wanted)
+        most_ms = EXTENSION_MS if wanted.close_ms >= CLOSE_MS else 0
+        most_ms = CLOSE_MOST_MS if _may_ask(wanted.origin) else most_ms
 
         def command() -> OpenBallot:
             made = self._command(request, wanted)  # The skill may have a new version by now.
             waited_ms = min(spare_ms, int((self._waits.time() - began) * 1000))
-            extension_ms = min(EXTENSION_MS, spare_ms - waited_ms)
             return msgspec.structs.replace(
                 made,
                 deadline_ms=min(made.deadline_ms, wanted.total_ms - waited_ms),
-                extension_ms=extension_ms if wanted.close_ms >= CLOSE_MS else 0,
+                extension_ms=min(most_ms, spare_ms - waited_ms),
             )
 
         def try_to_open() -> bool:
@@ -671,20 +679,22 @@ class BallotService:
     async def watch_tasks(self) -> None:
         """Watch the tasks that compute this peer's votes, until cancelled.
 
-        Their ballots are told of those that wait for a slot, and those whose time is up are
-        cancelled.
+        Their ballots are told of those that wait for a slot or for more budget, and those whose
+        time is up are cancelled.
         """
         while True:
             if not (self._tasks or self._away or self._core.tasks.held_voters()):
                 self._has_tasks = self._waits.event()
                 await self._has_tasks.wait()
+            began = self._waits.time()
             await self._waits.sleep(REPORT_S)
             for job in [job for job in self._away if job not in self._asked.values()]:
                 self.execute(job)
             for task, key in self._core.tasks.held_voters().items():
                 if not self._core.voting.is_open(_ballot_of(key)):
                     self._cancel(task, NO_RETRY)
-            now, queued = self._waits.time(), self._queued_tasks()
+            now = self._waits.time()
+            queued = self._queued_tasks() | self._hold_unapproved(now - began)
             for task, answering in list(self._tasks.items()):
                 job = answering.job
                 self._note_replicas(task, answering)
@@ -692,7 +702,7 @@ class BallotService:
                     answering.since = now + REPORT_S
                     self._driver.submit(ReportQueued(job.ballot))
                 elif task in queued:
-                    self._cancel(task, "the ballot ended before this voter had a free slot")
+                    self._cancel(task, "the ballot ended while this voter was still waiting")
                 elif job.extension_ms and now >= answering.since + job.timeout_ms / 1000:
                     self._cancel(task, "no answer before voting closed")
                 elif not self._core.voting.is_open(job.ballot):
@@ -718,6 +728,20 @@ class BallotService:
         ballots = {_ballot_of(key) for key, skill in tasks.waiting_calls() if skill in full}
         callers = {task for task, each in self._tasks.items() if each.job.ballot in ballots}
         return (waiting and waiting - tasks.started_here()) | callers
+
+    def _hold_unapproved(self, seconds: float) -> set[str]:
+        """Return the voters that wait for more budget, and put off their attempts' timeouts."""
+        tasks = self._core.tasks
+        runs = {task: run for task in self._tasks if (run := tasks.awaiting_approval(task))}
+        jobs = [
+            (held.origin, *held.key)
+            for run in runs.values()
+            for task in run
+            if task.current and (held := tasks.held_job(task.id, task.current.number))
+        ]
+        if jobs:
+            self._driver.submit(JobsDelayed(tuple(jobs), round(seconds * SECOND_NS)))
+        return {*runs}
 
     def _cancel(self, task: str, reason: str) -> None:
         self._number -= 1
@@ -757,11 +781,25 @@ def _within(wanted: Wanted, deadline_ms: int, left_ms: int) -> Wanted:
     )
 
 
+def _terms_in(origin: bytes) -> VoterTerms:
+    return decoded(origin or None, VoterTerms, VoterTerms())
+
+
+def _may_ask(origin: bytes) -> bool:
+    """Return whether a vote has a budget that asks people for more."""
+    return any(budget.asks for budget in _terms_in(origin).budgets)
+
+
+def _spare_ms(wanted: Wanted) -> int:
+    """Return how long a vote can wait, beside the time for voting and settling."""
+    return max(0, wanted.total_ms - wanted.close_ms - LEFT_NS // MILLISECOND_NS)
+
+
 def _with_callers_vector(origin: bytes) -> bytes:
     """Return the terms of voters who see what their caller has written."""
     if not (vector := SESSION.get().passed_on(has_cause=True)):
         return origin
-    terms = decoded(origin or None, VoterTerms, VoterTerms())
+    terms = _terms_in(origin)
     return encode(msgspec.structs.replace(terms, cause=with_vector(terms.cause, vector)))
 
 
