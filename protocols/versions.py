@@ -53,6 +53,11 @@ INTRODUCED: dict[str, int] = {
     "voting.request-4": 15,
     "tasks.approval-wanted": 15,
     "tasks.approval-told": 15,
+    "tasks.panel-labels": 15,
+    "protocols.tasks.bounds.Account:opinion": 15,
+    "protocols.tasks.records.StepSnapshot:opinion": 15,
+    "protocols.tasks.messages.StepTold:opinion": 15,
+    "protocols.tasks.messages.TaskEnd:opinion": 15,
 }
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 

@@ -3,19 +3,22 @@
 `context/tallying.py` has the strategies, and `context/counting.py` the rules of counting.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from mesh.agent.jobs import authors
 from mesh.local.deciding import NO_WINNER
 from mesh.local.errors import Refused
 from mesh.local.escalating import Escalate
+from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.options import SkillLike
 
 ALL = "all"
-DecidedBy = Literal["vote", "judge", "agreement", "person"]
+NO_MAJORITY = "the objects differ, and not more than half of the answers agree on one"
+DecidedBy = Literal["vote", "judge", "agreement", "person", "median", "items"]
 
 
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True, weakref=True):
@@ -35,6 +38,14 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True, weakref=True):
     confidence: float = 1.0
     reason: str = ""
     __mesh_added_fields__: ClassVar = ("__weakref__",)
+
+    @property
+    def task(self) -> str:
+        """The id of the task that gave it to `Context.consult` or `Context.consult_all`, or "".
+
+        It is not stored or sent with the answer. Keep it in order to score the answer later.
+        """
+        return authors.source_of(self).task
 
 
 class Best(msgspec.Struct, frozen=True):
@@ -59,6 +70,11 @@ class Vote(msgspec.Struct, frozen=True):
     """Combines answers by taking the one with the most votes.
 
     There is no winner if the vote is tied, or if more members abstain than have given the answer.
+    Without `on`, an object wins only if more than half of the answers equal it.
+
+    A vote counts opinions, and not copies. It is refused as ``SameOpinion`` if two of its answers
+    are one cached result, or if one agent has won both against rivals for equal calls. Use
+    `Context.consult_all` to get an answer from each agent.
 
     Attributes:
         weigh: How votes are weighted. By default they count equally. ``confidence`` uses each
@@ -67,10 +83,19 @@ class Vote(msgspec.Struct, frozen=True):
             skill that is placed by bids, or an agent that bids. Both start at a half. Under a
             restricted worker token, an author must be a skill that the token may call.
         of: The name under which ``record`` stores its counts, below ``records/`` on the blackboard.
+        on: The top-level field by which answers that are objects are compared. Its value is the
+            choice, and the tally keeps the whole answers. An answer without it is a missing member,
+            and one in which it is None abstains.
+        take: By default, the answer with the most votes is taken. ``median`` takes the middle one
+            of numbers, and the lower of two. ``items`` takes each item that more than half of the
+            answers have in their lists, and has no winner if exactly half have one.
     """
 
     weigh: str = ""
     of: str = "answers"
+    on: str | None = None
+    take: Literal["", "median", "items"] = ""
+    __mesh_added_fields__: ClassVar = ("on", "take")
 
 
 class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
@@ -139,11 +164,13 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         decided_by: ``vote``, ``judge``, ``agreement`` of all debaters that answered, or ``person``.
-            A debate that ends without an agreement has ``vote``.
+            A debate that ends without an agreement has ``vote``. A `Vote` with `take` has
+            ``median`` or ``items``.
         margin: The weight by which `leading` is ahead of the runner-up. It is negative if a judge
-            or a person has overruled the majority.
+            or a person has overruled the majority, and may be for a median. In a vote on items it
+            is the lead in the closest decision.
         is_tie: Whether several answers have the greatest weight in a vote, so that none has won.
-        counts: The `Count` of each different answer, the heaviest first.
+        counts: The `Count` of each different answer or item, the heaviest first.
         votes: The answers that were counted, with their authors.
         dissent: The votes for other answers than `leading`.
         abstentions: The members that returned a bare None.
@@ -178,16 +205,22 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
     def choice(self) -> Any:
         """The answer that has won, which `Context.combine` returns.
 
-        Reading it raises `Refused` with the kind ``NoWinner`` if a vote is tied, or if its
-        abstainers outnumber its winner. In JSON it is then null.
+        Reading it raises `Refused` with the kind ``NoWinner`` if a vote is tied, if its
+        abstainers outnumber its winner, or if an object lacks a majority. In JSON it is then null.
         """
         if lack := lack_of_winner(self):
             ask = "pass escalate=True to ask a person" if self.rounds else "ask more members"
+            if self.decided_by == "items" and lack == NO_MAJORITY:
+                ask = "let the members list names or ids"
+            elif not self.rounds and isinstance(made_plain(self.leading), Mapping):
+                ask = "compare only one field, as in Vote(on='verdict')"
+            is_silent = not self.is_tie and lack != NO_MAJORITY
             raise Refused(
                 NO_WINNER,
                 f"{lack}, so there is no choice: {ask}, or read `leading` in the result of "
                 "ctx.tally for the answer that is ahead"
-                + ("" if self.is_tie else ". If None is an answer, return Answer(None)"),
+                + ". If None is an answer, return Answer(None)"
+                * is_silent,
             )
         return self._choice
 
@@ -210,6 +243,8 @@ def lack_of_winner(tally: Tally) -> str:
     if tally.is_tie:
         return "the vote is tied"
     votes, silent = tally.counts[0].votes if tally.counts else 0, len(tally.abstentions)
+    if tally.decided_by in ("median", "items"):
+        votes = len(tally.votes)
     if silent > votes:
         return f"the abstainers, who returned None, outnumber the winner by {silent} to {votes}"
-    return ""
+    return NO_MAJORITY if tally._choice is None and tally.leading is not None else ""  # noqa: SLF001

@@ -13,6 +13,7 @@ from mesh.local.requests import trace_facts
 from mesh.local.requests.chain_trace import ChainTrace, Row, parents_of
 from mesh.local.requests.chains import WAIT
 from mesh.local.values.sensitive import MASK
+from mesh.local.wording.panels import answer_in, panel_calls
 
 Ask = Callable[[str, Any], Awaitable[Any]]
 CALLS_LIMIT = 100
@@ -34,6 +35,15 @@ async def read_votes(ask: Ask, task: Row, places: list[str]) -> list[Row]:
             status = "failed" if step["error"] else "masked"
             votes.append(where | {"status": status, "error": step["error"]})
     return votes
+
+
+async def read_answers(ask: Ask, task: Row) -> list[Row]:
+    """Returns what each agent has said to a workflow's `consult_all`, as far as it may be read."""
+    answers = []
+    for step in panel_calls(task):
+        with suppress(Refused):
+            answers.append(answer_in(step, await ask("why", {"task": step["task"]})))
+    return [each for each in answers if each is not None]
 
 
 class AsyncTraceFacts:

@@ -125,6 +125,10 @@ class Rule(Enum):
     """Case matters in a word that has a digit, in a tally and in a vote without options."""
     VOTERS_AGENTS = 15
     """The votes of a decision are encoded with their `agent`."""
+    OPINIONS = 15
+    """A call records whose opinion its result is, and a `Vote` refuses copies of one opinion."""
+    OBJECT_MAJORITY = 15
+    """An object wins a `Vote` only if more than half of the answers equal it."""
 
     since: int
 

@@ -251,6 +251,8 @@ class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):
     custodian: str = ""
     """The task's leader, as the `Accepted` message named it."""
     warnings: tuple[str, ...] = ()
+    opinion: bytes = b""
+    """For a child, the digest that its result shares with those that are copies of one opinion."""
 
 
 class Settled(LocalMessage, frozen=True, tag="settled"):
@@ -778,6 +780,8 @@ class KeptStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     is_paused: bool = False
     """An operator has paused the workflow, which should be suspended before its next step."""
     confidence: int = -1
+    opinion: bytes = b""
+    """As in `SettledTask`."""
 
 
 class Kept(LocalMessage, frozen=True, tag="kept"):

@@ -76,6 +76,8 @@ class HandlerChanges(Changes, total=False):
     repeatable: bool | None
     name: str | None
     undoes: str | None
+    best: int | None
+    one_per: str | None
 
 
 def hold_seconds(struct: msgspec.Struct, *names: str) -> None:
@@ -188,6 +190,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         after: The ids of the tasks that have to be done before a taker gets a queue's task.
         undoes: The step that `Context.compensate` registers an undo step for: its `name`, or that
             of its function or skill. Forks use it to tell shared work from their own.
+        best: How many agents `Context.consult_all` asks, chosen by their bids, or 0 for all.
+        one_per: A kind of label, such as ``"model"``, for each value of which it asks one agent.
     """
 
     timeout: float = 0
@@ -223,6 +227,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     usd_per_error: float | None = None
     after: tuple[str, ...] = ()
     shared_key: bool = False
+    best: int = 0
+    one_per: str = ""
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""
@@ -260,6 +266,15 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
                 )
         for name in ("repeats", "depth"):
             checked_count(name, given.get(name, 1))
+        if given.get("best", 2) < 2:
+            raise ValueError(
+                f"best={given['best']}: expected at least 2, because ctx.consult asks the best one"
+            )
+        if "one_per" in given and (":" in given["one_per"] or not labels(given["one_per"])):
+            raise ValueError(
+                f"one_per={given['one_per']!r}: expected the part of a label before its colon, "
+                "such as 'model'"
+            )
         changed = msgspec.structs.replace(self, **given)
         if not (0 <= changed.max_cost <= NUMBER_LIMIT or changed.max_cost == math.inf):
             raise ValueError(

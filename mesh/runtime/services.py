@@ -76,6 +76,7 @@ class ServiceHost(NamedTuple):
         spawn: Starts a coroutine function in the background.
         log: Writes an event that does not come from the core.
         erase_transcripts: Has a member remove transcripts from its event log, if peers have one.
+        is_loading: Returns whether some of the peer's own agents have yet to start.
     """
 
     core: PeerCore
@@ -91,6 +92,7 @@ class ServiceHost(NamedTuple):
     attempt_of: AttemptOf
     log: Callable[[dict[str, Any]], None]
     erase_transcripts: EraseTranscripts | None = None
+    is_loading: Callable[[], bool] = bool
 
 
 class Services(NamedTuple):
@@ -142,7 +144,7 @@ def wire_services(host: ServiceHost) -> Services:
     runs = RunService(driver, views.name_of, waits, chains, copies)
     questions = QuestionService(driver, views, host.credential, waits)
     pauses = PauseService(core, leaders, driver, views.name_of, waits)
-    market = MarketService(core, driver, now, waits)
+    market = MarketService(core, driver, now, waits, host.is_loading)
     origins = Origins(core, driver, host.attempt_of, chains, waits, host.log)
     tokens = TokenService(
         TokenHost(

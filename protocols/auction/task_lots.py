@@ -44,6 +44,7 @@ from protocols.quotes import (
     QuotesMade,
     QuotesOpened,
     QuotesWanted,
+    agent_of,
 )
 from protocols.signals import Group
 
@@ -235,12 +236,14 @@ class TaskBidder:
     def _priced(self, sealed: _Sealed, group: Group, quote: Quote) -> Quote:
         """Fill in the quote of a group that has no quote handler with its workers' worst price.
 
-        Any of those workers may get the task.
+        Any of those workers may get the task, unless the quote names the agent of some of them.
         """
-        hosted = None if quote.agent else self._supply.exact(*sealed.skill, group)
+        hosted = None if agent_of(group) else self._supply.exact(*sealed.skill, group)
         if hosted is None:
             return quote
-        prices = hosted.prices or (hosted.price,)
+        sellers = hosted.sellers if quote.agent else ()
+        own = [it for it in sellers if f"{it.title} on ".startswith(f"{quote.agent} on ")]
+        prices = own or hosted.prices or (hosted.price,)
         return replace(
             quote,
             duration_us=max(each.duration_us for each in prices),

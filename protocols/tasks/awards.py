@@ -201,3 +201,9 @@ def no_bidder_text(skill: str, bids: Sequence[ScoredBid]) -> str:
     return (
         f"no host of {skill} made an acceptable bid: {'; '.join(answers)}. {advice}"
     ) + fading * any(bid.outcome in RULED_OUT for bid in bids)
+
+
+def declined_text(agent: str, bids: Sequence[ScoredBid]) -> str:
+    """Return the error message of a task that the only agent which may run it has declined."""
+    outcomes = ", ".join(sorted({bid.outcome for bid in bids if bid.agent}))
+    return f"the agent {agent} made no acceptable bid ({outcomes})"

@@ -824,6 +824,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         messaged: The first tasks to which this one has sent a message. An erasure lists them.
         posts: The chains that the task has posted, where its steps may not record them
             (`lifecycle/own_posts.py`).
+        opinion: If a child's agent had rivals, a digest of it and the call (`state/opinions.py`).
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -871,6 +872,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     extras: ExtraAccount | None = None
     messaged: Messaged = ()
     posts: tuple[bytes, ...] = ()
+    opinion: bytes = b""
 
     @property
     def extra(self) -> ExtraAccount:

@@ -94,6 +94,8 @@ class Settled(msgspec.Struct, frozen=True, omit_defaults=True):
     """The blackboard's writes that its caller has to see."""
     sources: SourcesField = ()
     """The parties that it relies on, if a voter awaits it and they are known."""
+    opinion: bytes = b""
+    """The digest that its result shares with its copies, if any (`state/opinions.py`)."""
 
 
 class TasksSettled(msgspec.Struct, frozen=True, tag="tasks.settled"):

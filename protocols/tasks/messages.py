@@ -68,6 +68,9 @@ TagField = tuple[
     Annotated[str, msgspec.Meta(max_length=TAG_VALUE_LIMIT)],
 ]
 TagsField = Annotated[tuple[TagField, ...], msgspec.Meta(max_length=TAGS_LIMIT)]
+OPINION_BYTES = 12
+OpinionField = Annotated[bytes, msgspec.Meta(max_length=OPINION_BYTES)]
+"""The digest that a call's result shares with its copies, if any; see `state/opinions.py`."""
 FingerprintField = Annotated[bytes, msgspec.Meta(max_length=512)]
 """Identifies the arguments of a step. Workers write and compare it; peers store and show it."""
 PLACES_LIMIT = 50_000
@@ -782,6 +785,7 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     """The confidence that a call's child stated, in millionths, or -1."""
     heard: HeardField = b""
     """The cause of the message that it has received."""
+    opinion: OpinionField = b""
 
 
 class ReserveForQuote(Message, frozen=True, array_like=True, tag="tasks.reserve-for-quote"):
@@ -858,6 +862,7 @@ class TaskEnd(msgspec.Struct, frozen=True, array_like=True):
     vector: VectorField = b""
     """The task's vector."""
     sources: SourcesField = ()
+    opinion: OpinionField = b""
 
 
 class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):

@@ -194,6 +194,8 @@ class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """The cause of a message, also in the step that has received it."""
     vector: bytes = b""
     """The vector of an unread message's sender."""
+    opinion: bytes = b""
+    """The digest that a call's result shares with its copies, if any (`state/opinions.py`)."""
 
 
 class OutageWait(msgspec.Struct, frozen=True, array_like=True):

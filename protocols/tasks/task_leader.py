@@ -17,6 +17,7 @@ from protocols.tasks.dispatch.dispatcher import Dispatcher
 from protocols.tasks.dispatch.gate_rounds import GateRounds
 from protocols.tasks.dispatch.kept_calls import KeptCalls
 from protocols.tasks.dispatch.loops import Loops
+from protocols.tasks.dispatch.panels import Panels
 from protocols.tasks.dispatch.quoted_tasks import QuotedTasks
 from protocols.tasks.dispatch.readiness import Readiness
 from protocols.tasks.dispatch.standing_prices import StandingPrices
@@ -178,7 +179,7 @@ class TaskLeader:
         self.losses = losses = Losses(
             context, pools, exclusion, gate, outcomes, self.attempts, adoption, may_submit
         )
-        absent = AbsentHosts(context, boot)
+        self.absent = absent = AbsentHosts(context, boot)
         last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes, absent)
         self.reclaiming = Reclaiming(context, gate.pauses, last_attempts)
         ids = Ids(me, boot, drawn)
@@ -197,9 +198,11 @@ class TaskLeader:
         self.liveness = WorkerLiveness(context, pools, self.attempts, losses, self.reclaiming)
         price_book = PriceBook(context, absent, self.records)
         self.staying_costs = staying_costs = StayingCosts(context, local, outcomes, price_book)
+        self.panels = Panels(context, pools, gate, absent, outcomes)
         self.quoted = QuotedTasks(
-            context, pools, gate, absent, self.attempts, outcomes, rng, self.records, staying_costs
-        )
+            context, pools, gate, absent, self.attempts, outcomes, rng, self.records, staying_costs,
+            self.panels,
+        )  # fmt: skip
         self.kept_calls = KeptCalls(
             context, local, pools, gate, self.quoted, price_book, staying_costs
         )
@@ -285,6 +288,7 @@ class TaskLeader:
         self.first_parts: tuple[Part, ...] = (
             absent, self.quoted, price_book, self.prices, self.records, self.task_timers,
             open_steps, self.step_requests, fork_groups, self.liveness, store,
+            self.panels,
             local, direct, breakers, pools, self.pager, self.loader, self.redrives, forks,
             self.indexer, discarded, expiring, self.versions,
         )  # fmt: skip

@@ -379,6 +379,11 @@ class Tasks(Generic[F]):
         """Return the absent peers that may come back with tasks or replicas."""
         return self._leaders.away()
 
+    def required_labels(self, task_id: str) -> tuple[str, ...]:
+        """Return the labels that a task requires, or none if that task is not here."""
+        task = self._leader.queries.read(task_id)
+        return () if task is None else task.envelope.requires
+
     def named_peer(self, task: str) -> bytes:
         """Return the peer that a task of this peer was submitted for with ``to``, or b""."""
         found = self._leader.queries.read(task)
@@ -438,6 +443,16 @@ class Tasks(Generic[F]):
     def quote_failures(self, key: tuple[str, str, str], now: Now) -> QuoteFailures | None:
         """Return the recent failures of the quotes for a skill, its version and an agent."""
         return self._leader.records.quote_failures(key, now)
+
+    def panel(
+        self, skill: str, version: str, requires: tuple[str, ...], now: Now
+    ) -> dict[str, tuple[str, ...]]:
+        """Return the agents that `ctx.consult_all` may ask, as `Panels.agents` does."""
+        return self._leader.panels.agents(skill, version, requires, now)
+
+    def has_just_restarted(self, now: Now) -> bool:
+        """Return whether agents that this peer knew before its restart may still be coming back."""
+        return self._leader.absent.has_just_restarted(now.monotonic_ns)
 
     def output_schema(self, skill: str, version: str) -> bytes:
         """Return the JSON Schema of a skill's results as text, or ``{}`` if it is unknown.

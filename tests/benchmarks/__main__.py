@@ -21,6 +21,7 @@ BENCHMARKS = (
     "calls",
     "one_task",
     "quotes",
+    "panels",
     "many_tasks",
     "killed_peer",
     "speeds",

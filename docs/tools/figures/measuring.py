@@ -40,6 +40,7 @@ BENCHMARKS = {
     "interfaces": Benchmark(timeout_s=400),
     "calls": Benchmark(),
     "quotes": Benchmark(),
+    "panels": Benchmark(timeout_s=400),
     "streams": Benchmark(),
     "shared_memory": Benchmark(),
     "real_text": Benchmark(f"--collections {COLLECTIONS}", timeout_s=900),

@@ -4,9 +4,11 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
 from mesh.agent.combining import Answer
 from mesh.agent.context.counting import answer_of
-from mesh.agent.jobs import confidence
+from mesh.agent.jobs import authors, confidence
 from mesh.agent.outcome import Partial
 from mesh.definitions.replay_rules import Rule
 from mesh.local.api.async_board import AsyncBoard
@@ -60,10 +62,19 @@ class Caller(Protocol):
         """Returns the first error, for which a redrive then repeats all these calls."""
 
 
-async def consult(ctx: Caller, skill: SkillLike, inputs: Mapping[str, Any]) -> Answer:
-    """Calls a skill for an `Answer`. This implements `Context.consult`."""
+async def consult(
+    ctx: Caller, skill: SkillLike, inputs: Mapping[str, Any], agent: str = ""
+) -> Answer:
+    """Calls a skill for an `Answer`. This implements `Context.consult`.
+
+    The `agent` that is known to answer is the author, whomever the answer names.
+    """
     value = await ctx.call(skill, **inputs)
-    return answer_of(value, skill_named(skill)[0], confidence.of(value))
+    answer = answer_of(value, agent or skill_named(skill)[0], confidence.of(value))
+    if agent and answer.by != agent:
+        answer = replace(answer, by=agent)
+    authors.remember(answer, authors.of(value))
+    return answer
 
 
 def require_confidence(ctx: Caller, feature: str) -> None:

@@ -44,6 +44,7 @@ from mesh.agent.combining import ALL, Answer, Best, Deliberate, How, Tally, Vote
 from mesh.agent.context.consulting import consult, require_confidence
 from mesh.agent.context.contributing import Contributing
 from mesh.agent.context.own_entry import OwnEntry
+from mesh.agent.context.panels import consult_all
 from mesh.agent.context.shared import Asking, VoteAsked
 from mesh.agent.context.spending import Meter
 from mesh.agent.context.steps import step_runner_of
@@ -444,7 +445,8 @@ class Context(Contributing):
                 reusing that of an earlier attempt. ``shared_key=True`` lets a call with ``key``
                 join the task of another principal, although one of the two is a token's. Workflows
                 also have ``repeatable`` (see `step`), ``undoes`` (see `compensate`) and ``name``,
-                which identifies a step within its run by name instead of by position.
+                which identifies a step within its run by name instead of by position. ``best`` and
+                ``one_per`` choose the agents of `consult_all`.
         """
         if changes.get("principal"):
             raise TypeError(
@@ -551,6 +553,63 @@ class Context(Contributing):
         require_confidence(self, "ctx.consult")
         return await consult(self, skill, inputs)
 
+    if TYPE_CHECKING:
+
+        @overload
+        async def consult_all(
+            self, skill: WithContext[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> dict[str, Answer]: ...
+
+        @overload
+        async def consult_all(
+            self, skill: Callable[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> dict[str, Answer]: ...
+
+        @overload
+        async def consult_all(self, skill: str, /, **inputs: Any) -> dict[str, Answer]: ...
+
+    async def consult_all(
+        self, skill: SkillLike, /, *args: Any, **inputs: Any
+    ) -> dict[str, Answer]:
+        """Asks every agent that has a skill, once each, and returns their answers by their names.
+
+        ``ctx.options(best=3)`` asks only the three with the best bids, and
+        ``ctx.options(one_per="model")`` the best one for each label ``model:NAME``. Other options,
+        such as a timeout or a budget, apply to each agent's call. A workflow records whom it asks.
+
+        An agent that declines abstains, so its answer's value is None. One that fails, or stays
+        away for 30 s, is left out, and this task's result is marked incomplete. A `tally` of the
+        answers lists it as missing. `feedback` scores an answer.
+
+        Raises:
+            Refused: ``TooFewAgents`` if fewer than two can be asked, or a child was not accepted.
+            TaskFailed: Every agent has failed, and this is the first one's error.
+        """
+        refuse_unnamed(args)
+        require_confidence(self, "ctx.consult_all")
+
+        async def bids(options: Options) -> list[str]:
+            return await self._with_options(options)._bidders(skill, inputs)  # noqa: SLF001
+
+        return await consult_all(self._with_options, bids, self._options, skill, inputs)
+
+    async def _bidders(self, skill: SkillLike, inputs: Mapping[str, Any]) -> list[str]:
+        """Returns the result of a task that only collects bids, which has not the skill's type."""
+        if self._step_runner is None:
+            (child,) = await self._submit(skill, [inputs])
+            child.read = None
+            await self._wait_for([child])
+            return list(child.value())
+        with self._place(skill) as place:
+            calls = self._calls(skill, place, {place: inputs})
+            await calls.run()
+        (child,) = calls.children
+        child.read = None
+        try:
+            return list(child.value())
+        except TaskFailed as error:
+            raise self._step_runner.blame(error, place) from None
+
     async def decide(
         self,
         skill: SkillLike,
@@ -615,7 +674,9 @@ class Context(Contributing):
         return decision if runner is None else in_form_of(decision, runner.mesh_version)
 
     async def tally(
-        self, answers: Iterable[Any], how: Best | Vote | Deliberate | None = None
+        self,
+        answers: Iterable[Any] | Mapping[str, Answer],
+        how: Best | Vote | Deliberate | None = None,
     ) -> Tally:
         """Chooses one of several answers, and returns it with the counts, the dissent and the gaps.
 
@@ -631,17 +692,18 @@ class Context(Contributing):
         Args:
             answers: Plain values, or `Answer` objects, which add an author, a confidence and a
                 reason. A bare None abstains. An exception is a missing member, and marks this
-                task's result as incomplete.
+                task's result as incomplete. It also takes the dict of `consult_all`.
             how: A `Best`, `Vote` or `Deliberate`. The default is ``Vote()``.
 
         Raises:
-            ValueError: There is no answer, the judge did not return the index of one, or a
-                confidence above 1 would outvote fractions.
+            Refused: ``SameOpinion``, if the answers of a `Vote` include copies of one opinion.
+            ValueError: There is no answer, the judge did not return the index of one, a
+                confidence above 1 would outvote fractions, or the answers do not fit the `Vote`.
             Exception: No member has answered, and this is the first exception in `answers`.
         """
         return await tally(self, answers, Vote() if how is None else how)
 
-    async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
+    async def combine(self, answers: Iterable[Any] | Mapping[str, Answer], how: How = ALL) -> Any:
         """Combines several answers into one, which is the `choice` of their `tally`.
 
         Args:
@@ -650,7 +712,7 @@ class Context(Contributing):
                 order, without each bare None.
 
         Raises:
-            Refused: ``NoWinner``, if the vote is tied or its abstainers outnumber its winner.
+            Refused: ``NoWinner`` as for `Tally.choice`, or as for `tally`.
         """
         return await combine(self, answers, how)
 
@@ -915,14 +977,14 @@ class Context(Contributing):
 
     async def _side_by_side(
         self, awaitables: Sequence[Awaitable[Any]], race: str
-    ) -> tuple[dict[int, tuple[Any, float | None]], dict[int, Exception], list[str]]:
+    ) -> tuple[dict[int, tuple[Any, float | None]], dict[int, Exception], list[authors.Source]]:
         """Returns the values and errors of branches, by index: of all, or until a `race` ends.
 
-        Each value comes with its confidence. The list has the skill that ended each branch, or "".
+        Each value comes with its confidence. The list has the call that ended each branch.
         """
         values: dict[int, tuple[Any, float | None]] = {}
         errors: dict[int, Exception] = {}
-        by = [""] * len(awaitables)
+        by = [authors.UNKNOWN] * len(awaitables)
         step_runner, decided = self._step_runner, Race()
 
         async def run(index: int) -> bool:
@@ -1267,7 +1329,7 @@ class Context(Contributing):
 
     def _returned(self, values: list[Any], children: list["Child"]) -> Any:
         """Returns the value of a single call, and notes its confidence and author."""
-        authors.note(values[0], children[0].skill)
+        authors.note(values[0], _source_of(children[0]))
         (value,) = _raised(values)
         confidence.note(value, self._confidence_of(children[0]))
         return value
@@ -1275,7 +1337,7 @@ class Context(Contributing):
     def _rated(self, values: list[Any], children: list["Child"]) -> list[Any]:
         """Returns the values of a `map`, whose confidence and authors are remembered."""
         rated = confidence.attached(values, list(map(self._confidence_of, children)))
-        authors.attach(rated, list(map(authors.Origin, values, [each.skill for each in children])))
+        authors.attach(rated, list(map(authors.Origin, values, map(_source_of, children))))
         return rated
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
@@ -1320,6 +1382,11 @@ class Context(Contributing):
         options = self._options
         if not options.repeatable and self._step_runner is None:
             self._ignores_repeatable()
+        if options.best or options.one_per:
+            raise TypeError(
+                f"best= and one_per= choose the agents of ctx.consult_all, but a call of {name} "
+                "goes to one agent: leave them out"
+            )
         asked = self._clock() + options.deadline if options.deadline else None
         # An actor that wakes itself must not be bound by the deadline of its first call.
         inherited = None if is_one_way and self._turn is not None else self._deadline
@@ -1406,6 +1473,10 @@ class Context(Contributing):
                 step_runner.cancel(child)
 
             self._port.run_on_loop(self._job.job, cancel)
+
+
+def _source_of(child: "Child") -> authors.Source:
+    return authors.Source(child.skill, child.id, child.opinion)
 
 
 def _raised(values: list[Any]) -> list[Any]:

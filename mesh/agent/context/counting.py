@@ -12,8 +12,10 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 import msgspec
+from msgspec import UNSET
 
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally, lack_of_winner
+from mesh.agent.jobs import authors
 from mesh.agent.outcome import Result
 from mesh.definitions.equal_answers import (
     answer_key,
@@ -50,7 +52,26 @@ def answer_of(given: Any, by: str = "", stated: float | None = None) -> Answer:
     answer: Answer = msgspec.structs.replace(given, by=given.by or by, confidence=sure)
     if is_abstention:
         _ABSTENTIONS[id(answer)] = answer
-    return answer
+    return _with_source(answer, given)
+
+
+def _with_source(copy: Answer, original: Answer) -> Answer:
+    """Lets the copy of an answer know the call that has given it."""
+    if (source := authors.source_of(original)) is not authors.UNKNOWN:
+        authors.remember(copy, source)
+    return copy
+
+
+def field_of(value: Any, name: str) -> Any:
+    """Returns a top-level field of an object, or `UNSET` if it has none of that name."""
+    if isinstance(value, Mapping):
+        return value.get(name, UNSET)
+    plain = made_plain(value)
+    if not isinstance(plain, Mapping):
+        return UNSET
+    # An attribute keeps its type, and is there even if its default is left out of the encoding.
+    is_field = name in plain or name in getattr(value, "__struct_fields__", ())
+    return getattr(value, name, plain.get(name)) if is_field else UNSET
 
 
 def abstains(given: Any) -> bool:
@@ -123,36 +144,52 @@ class Poll:
     Attributes:
         answers: The answers as judges and debaters see them.
         votes: The same with the authors that `gather` and `map` know of.
+        names: The name of each answer's member.
+        values: What is compared of each answer: its value, or one field of that.
         warnings: What the caller should know about the last `tally`.
         follows: Whether a rule of counting applies.
         is_silent: Whether all `answers` are abstentions, of which none can win.
     """
 
     def __init__(
-        self, members: Sequence[Member], missing: list[str], follows: Callable[[Rule], bool]
+        self,
+        members: Sequence[Member],
+        missing: list[str],
+        follows: Callable[[Rule], bool],
+        on: str | None = None,
     ) -> None:
-        """Takes the members that have returned something, and the names of the others."""
+        """Takes the members that have returned something, and the names of the others.
+
+        With `on`, every answer that does not abstain has that field.
+        """
         self.follows, is_earlier = follows, not follows(Rule.TALLY)
         given = [(each.answer, each) for each in members if each.answer is not None]
         voting = [pair for pair in given if not abstains(pair[0])]
         counted = given if is_earlier or not voting else voting
         self.is_silent = not voting and follows(Rule.WINNERS)
         self._is_earlier = is_earlier
-        self._names = [member.name for _, member in counted]
+        self.names = [member.name for _, member in counted]
         self.abstentions = [each.name for each in members if abstains(each.answer)]
         self.missing = missing
         self.answers = [answer for answer, _ in counted]
-        self.votes = [msgspec.structs.replace(it, by=member.author) for it, member in counted]
+        self.values = [
+            it.value if on is None or abstains(it) else field_of(it.value, on)
+            for it in self.answers
+        ]
+        self.votes = [
+            _with_source(msgspec.structs.replace(it, by=member.author), it)
+            for it, member in counted
+        ]
         self.warnings: list[str] = []
 
     def key(self, value: Any) -> Hashable:
         """Returns the key by which a value is compared."""
-        return self._keys_of([*[each.value for each in self.answers], value])[-1]
+        return self._keys_of([*self.values, value])[-1]
 
     @cached_property
     def keys(self) -> list[Hashable]:
         """The key of each answer."""
-        return self._keys_of([each.value for each in self.answers])
+        return self._keys_of(self.values)
 
     def _keys_of(self, values: Sequence[Any]) -> list[Hashable]:
         if self._is_earlier:
@@ -195,7 +232,7 @@ class Poll:
 
     @property
     def _overconfident(self) -> str:
-        pairs = zip(self._names, self.answers, strict=True)
+        pairs = zip(self.names, self.answers, strict=True)
         found = [f"{name} ({it.confidence:g})" for name, it in pairs if _is_above_1(it.confidence)]
         return f"the confidence of {named(found)} is not between 0 and 1" if found else ""
 
@@ -210,11 +247,11 @@ class Poll:
     ) -> Tally:
         """Returns the tally of a choice, and notes what is doubtful about it."""
         counts = self._counts(self.keys, weights or [1.0] * len(self.answers))
-        known = (key for key, it in zip(self.keys, self.answers, strict=True) if it.value is choice)
+        known = (key for key, it in zip(self.keys, self.values, strict=True) if it is choice)
         chosen = next(known, None)
         chosen = self.key(choice) if chosen is None else chosen
         rival = max((each.weight for key, each in counts.items() if key != chosen), default=0.0)
-        margin = _rounded((counts[chosen].weight if chosen in counts else 0.0) - rival)
+        margin = rounded((counts[chosen].weight if chosen in counts else 0.0) - rival)
         self.warnings = self._doubts(choice)
         tally = Tally(
             _choice=choice,
@@ -243,9 +280,9 @@ class Poll:
         if places[1:] and self.follows(Rule.SPELLING):
             groups: dict[str, list[int]] = {}
             for place in places:
-                groups.setdefault(earlier_key(self.answers[place].value), []).append(place)
-            places = max(groups.values(), key=lambda it: _rounded(sum(weights[at] for at in it)))
-        return self.answers[places[0]].value
+                groups.setdefault(earlier_key(self.values[place]), []).append(place)
+            places = max(groups.values(), key=lambda it: rounded(sum(weights[at] for at in it)))
+        return self.values[places[0]]
 
     def _counts(self, keys: Sequence[Hashable], weights: Sequence[float]) -> dict[Hashable, Count]:
         places: dict[Hashable, list[int]] = {}
@@ -257,8 +294,8 @@ class Poll:
             key: Count(
                 answer=self._spelled(found, weights),
                 votes=len(found),
-                weight=sums[key] if self._is_earlier else _rounded(sums[key]),
-                by=[self._names[place] for place in found],
+                weight=sums[key] if self._is_earlier else rounded(sums[key]),
+                by=[self.names[place] for place in found],
             )
             for key, found in places.items()
         }
@@ -280,7 +317,7 @@ def _is_above_1(confidence: Any) -> bool:
     return isinstance(confidence, int | float) and (confidence > 1 or math.isnan(confidence))
 
 
-def _rounded(weight: float) -> float:
+def rounded(weight: float) -> float:
     """Drops the error of a sum, so that 0.1 and 0.2 tie with 0.3."""
     return float(f"{weight:.12g}")
 

@@ -2,6 +2,7 @@
 
 from typing import Any, Protocol
 
+from mesh.agent.combining import Answer
 from mesh.agent.context.chains import Chains
 from mesh.agent.failures.transient_errors import Retry
 from mesh.local.requests.board_requests import BoardAsked
@@ -21,12 +22,14 @@ class Reviewing(Chains):
 
     async def feedback(
         self,
-        task: str | TaskHandle | None = None,
+        task: str | TaskHandle | Answer | None = None,
         *,
         score: float,
         entry: str | None = None,
     ) -> dict[str, Any]:
         """Scores another agent's work, with the arguments and the result of `Client.feedback`.
+
+        In place of a task, it also takes an `Answer` that `consult` or `consult_all` has returned.
 
         The source is this handler's agent and its principal, so a retry does not count again. In a
         workflow this is a step. During an outage it keeps waiting. A run that a token has started
@@ -36,6 +39,11 @@ class Reviewing(Chains):
             Refused: ``OwnWork`` if the task was run by this agent, ``EntryChanged`` if a reaction's
                 own entry is no longer the one that it has seen, or as for `Client.feedback`.
         """
+        if isinstance(task, Answer) and not (task := task.task):
+            raise ValueError(
+                "no task has given this answer, so there is nothing to score: pass one as "
+                "ctx.consult or ctx.consult_all has returned it, and skip agents that have declined"
+            )
         arguments = checked_feedback(task, entry, score)
         author = None if entry is None else author_of(entry)
 
@@ -54,7 +62,7 @@ class Reviewing(Chains):
 
     def feedback_sync(
         self,
-        task: str | TaskHandle | None = None,
+        task: str | TaskHandle | Answer | None = None,
         *,
         score: float,
         entry: str | None = None,

@@ -97,6 +97,11 @@ class Child:
         return self._outcome.confidence / 1_000_000
 
     @property
+    def opinion(self) -> bytes:
+        """The digest that its result shares with those that are copies of one opinion, if any."""
+        return b"" if self._outcome is None else self._outcome.opinion
+
+    @property
     def missing(self) -> str | None:
         """What its result lacks, or None unless it has ended with an incomplete result."""
         return None if self._outcome is None else missing_in(self._outcome)
@@ -107,7 +112,7 @@ class Child:
         self.settle(
             SettledTask(
                 self.id, step.state, step.value, step.error_kind, step.error_message, step.attempts,
-                confidence=step.confidence,
+                confidence=step.confidence, opinion=step.opinion,
             )
         )  # fmt: skip
 

@@ -325,6 +325,9 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
 
         `lots`, `children`: its auctions, and the tasks that it called.
 
+        `answers`: what each agent has said to a workflow's `ctx.consult_all`, among the steps in
+        `journal`: `[{"place", "task", "skill", "agent", "state", "answer", "error", "scores"}]`.
+
         `claims`: with the strategy `board`: `[{"lot", "claims": [{"peer", "places", "load_ms",
         "given"}]}]`.
 
@@ -348,6 +351,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         "story"}], "missing", "look_alikes"}`.
     """
     from mesh.client import Client
+    from mesh.client.generated.trace_facts import read_answers
     from mesh.local.ipc.discovery import find_folder
     from mesh.telemetry.mesh_events import MeshEvents
     from protocols.tasks.skill_specs import target_of
@@ -356,6 +360,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         with connect(folder) as client:
             story = client.why(task_id)
             story["awaited"] = last_awaited(story, client.why)
+            story["answers"] = read_answers(client.ask, story)
         _print_story(story, task_lines, as_json)
         return
     home = find_folder(folder)
@@ -367,6 +372,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         if story["custodian"] != client.home:
             story = _from_leader(home, story)
         story["awaited"] = last_awaited(story, client.why)
+        story["answers"] = read_answers(client.ask, story)
         name, _, version = story["skill"].partition("@")
         skill = client.ask("skill", {"skill": name, "version": version})
     story["lots"] = _lots(home, story)

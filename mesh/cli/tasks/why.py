@@ -1,5 +1,6 @@
 """The output of `mesh why`: a task's history and timings, or a ballot and its voters."""
 
+import json
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -7,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
 from mesh.cli.terminal.output import say
+from mesh.definitions.panel_labels import BIDS, named_agent
 from mesh.definitions.quantities import size_text
 from mesh.telemetry.step_titles import state_of, title_of
 
@@ -17,6 +19,8 @@ DECISIONS = "decisions"
 """Where in the mesh folder certificates are kept."""
 FILE_DIGITS = 16
 STEPS_SHOWN = 20
+ANSWER_SHOWN = 200
+"""The characters of an agent's answer that are shown."""
 ASK_S = 2.0
 """How long a voter on this machine is waited for."""
 ENDS = {"away": "suspended", "anew": "continued as new", "limited": "met a usage limit"}
@@ -37,6 +41,10 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         lines.append("            no auction: the less loaded of two random peers (least_loaded)")
     if story.get("strategy") == "board":
         lines.append("            no auction: offered on the blackboard, to whoever claims it")
+    if agent := named_agent(story.get("requires", ())):
+        lines.append(f"            ctx.consult_all asks the agent {agent}, and no other may answer")
+    if BIDS in story.get("requires", ()):
+        lines.append("            only collects bids for ctx.consult_all: no agent runs it")
     if story.get("exclusive"):
         lines.append(f"            exclusive: under the lease 'tasks/{story['exclusive']}'")
     lines += [
@@ -87,6 +95,7 @@ def task_lines(story: dict[str, Any]) -> list[str]:
 
         lines += [f"  {it['agent']} {trouble_text(it, story['skill'])}" for it in story["troubles"]]
     lines += _journal_lines(story, begin)
+    lines += _answer_lines(story.get("answers", []))
     if story["children"]:
         lines.append(f"  children: {', '.join(story['children'])}")
     return lines
@@ -164,6 +173,22 @@ def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
         child = f", task {step['task']}" if step["task"] else ""
         took = f" after {max(0, step['ended'] - step['begun']):.3f} s" if step["ended"] else ""
         lines.append(f"  {_since(begin, step['begun'])}  {label}, {state}{took}{by}{child}")
+    return lines
+
+
+def _answer_lines(answers: list[dict[str, Any]]) -> list[str]:
+    """Format which agent said what to `ctx.consult_all`."""
+    from mesh.local.wording.panels import scores_in_words
+
+    lines = ["  answers:"] if answers else []
+    for each in answers:
+        said = ": ".join(filter(None, (each["state"], each["error"])))
+        if each["state"] == "done":
+            said = json.dumps(each["answer"], ensure_ascii=False, default=str)
+        if len(said) > ANSWER_SHOWN:
+            said = f"{said[:ANSWER_SHOWN]}… (--json has all)"
+        told = ", ".join(filter(None, (said, scores_in_words(each))))
+        lines.append(f"    {each['agent']} ({each['skill']}): {told}")
     return lines
 
 

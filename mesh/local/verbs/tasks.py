@@ -273,6 +273,16 @@ VERBS = (
         repeats=ALWAYS,
     ),
     Verb(
+        "panel",
+        "List the agents that `ctx.consult_all` may ask. It is refused if they are fewer than two.",
+        arguments="skill version requires one_per",
+        notes="A restricted worker may name only a skill that it may call.",
+        result="By name, each agent's label of the kind `one_per`, or an empty text.",
+        senders=Sender.ANY_WORKER,
+        writes=False,
+        repeats=ALWAYS,
+    ),
+    Verb(
         "records",
         "List what the market knows of each agent's results.",
         arguments="skill",

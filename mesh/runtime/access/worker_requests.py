@@ -156,6 +156,11 @@ async def _scores(request: Request) -> Any:
     return await request.pass_on()
 
 
+async def _panel(request: Request) -> Any:
+    require_skill(request.grant, request.argument("skill", str))
+    return await request.pass_on()
+
+
 async def _decide(request: Request) -> Any:
     _of_worker(request)
     require_skill(request.grant, request.argument("skill", str))
@@ -177,6 +182,7 @@ CHECKS: dict[str, verbs.Check] = {
     "send": _send,
     "feedback": _feedback,
     "scores": _scores,
+    "panel": _panel,
     "chain.post": _post,
     "chain.wait": _follow,
     "chain.cancel": _follow,

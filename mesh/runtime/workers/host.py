@@ -413,7 +413,9 @@ class WorkerHost:
         batches: dict[WorkerLink, list[LocalJob]] = {}
         homeless: list[JobEnd] = []
         for job in jobs:
-            if self._inline.hosts(job.skill, job.version):
+            if self._inline.hosts(job.skill, job.version) and self._skills.may_run_inline(
+                (job.skill, job.version), self._attempts.running[job.job].agents
+            ):
                 inline.append(job)
                 continue
             links = self._skills.links(job.skill, job.version)

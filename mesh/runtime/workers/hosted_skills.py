@@ -39,6 +39,7 @@ from protocols.tasks.skill_specs import (
     agent_id,
     as_advertised,
     forbidden_part,
+    name_in,
 )
 from protocols.tasks.skills.adverts import advertised
 from protocols.wire import encode
@@ -269,6 +270,10 @@ class HostedSkills(Generic[L]):
         owner = self._by_link[link][0] or link
         agent = self._agents.get((owner, key), "")
         return agent_id(agent, self._added_labels(owner, agent))
+
+    def may_run_inline(self, key: Key, agents: tuple[str, ...]) -> bool:
+        """Return whether an inline skill's agent is among those for a job, if it names any."""
+        return not agents or self._agents.get((None, key), "") in map(name_in, agents)
 
     def _added_labels(self, owner: L | WorkerProcess | None, agent: str) -> Labels:
         """Return the labels that an agent declares, and that the peer does not have anyway."""

@@ -19,7 +19,7 @@ from mesh.web.skills import Skill
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.views.command_work import CommandWork
 from mesh.web.views.fork import ForkButton
-from mesh.web.views.votes import VotesTable
+from mesh.web.views.votes import AnswersTable, VotesTable
 from mesh.web.widgets import (
     Cell,
     Facts,
@@ -194,6 +194,7 @@ class TaskCard:
             self._bids_title = text("Bids", tag="h3")
             self._bids = Table("Bids", ("Bidder", "Outcome", "Score"))
             self._votes = VotesTable(viewer)
+            self._answers = AnswersTable(viewer)
 
     async def show(self, task: dict[str, Any], is_top: bool, parent: dict[str, Any] | None) -> None:
         """Takes a task as `mesh why` has it, and its parent if that is shown too."""
@@ -229,6 +230,7 @@ class TaskCard:
         self._bids_title.visible = self._bids.visible
         self.work.show(task)
         await self._votes.show(task)
+        await self._answers.show(task)
         if task["settled"] or not self._skill.streams:
             self._reader = None
             self._streaming.clear()

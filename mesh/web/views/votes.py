@@ -1,13 +1,14 @@
-"""The votes that a task has held, each with a link to its decision."""
+"""The opinions that a task has gathered: its votes, and which agent said what to `consult_all`."""
 
 from typing import Any
 
-from mesh.client.async_trace_facts import read_votes
+from mesh.client.async_trace_facts import read_answers, read_votes
 from mesh.local.requests.trace_facts import places_of_votes
+from mesh.local.wording.panels import panel_calls, scores_in_words
 from mesh.local.wording.traces import tally_of
 from mesh.web.callers import sees_everything
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import Cell, Pager, Row, Table, badge, box, decision_url, text
+from mesh.web.widgets import Cell, Pager, Row, Table, badge, box, decision_url, run_url, text
 from mesh.web.wording import counted, line, literal
 
 PAGE = 10
@@ -51,3 +52,31 @@ class VotesTable:
 
     def _row(self, vote: dict[str, Any]) -> Row:
         return vote["place"], vote_cells(vote, is_linked=sees_everything(self._viewer.grant))
+
+
+class AnswersTable:
+    """Takes no room if the task has consulted no panel."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        self._shown: tuple[Any, ...] = ()
+        with box("stack tight") as self._all:
+            text("Answers", tag="h3")
+            self._table = Table("Answers", ("Agent", "Answer", "Status"))
+        self._all.visible = False
+
+    async def show(self, task: dict[str, Any]) -> None:
+        """Takes a task as `mesh why` has it."""
+        calls = [(it["task"], it["state"]) for it in panel_calls(task)]
+        shown = (task["task"], task["state"], task["steps"], calls)
+        if shown != self._shown:
+            answers = await read_answers(self._viewer.ask_with, task)
+            self._table.show(map(_answer_row, answers))
+            self._all.visible, self._shown = bool(answers), shown
+
+
+def _answer_row(answer: dict[str, Any]) -> Row:
+    name = {"text": answer["agent"], "note": answer["skill"], "href": run_url(answer["task"])}
+    said = literal(answer["answer"]) if answer["state"] == "done" else answer["error"] or ""
+    told = {"text": line(said), "note": scores_in_words(answer)}
+    return answer["place"], (name, told, badge(answer["state"]))

@@ -1,5 +1,6 @@
 """Passes the costs that workers and quote handlers report on to the budgets and the bills."""
 
+from mesh.definitions.panel_labels import host_labels
 from protocols.limits.money.budgets import Budgets
 from protocols.limits.money.extras import ExtraCosts
 from protocols.machine import Now
@@ -53,7 +54,7 @@ class Metering:
         if task is None or link in self._catalogue.limits:
             return
         attempt, pool = task.attempt(job.attempt), pool_of(task)
-        fits = job.skill == pool.skill and {*pool.requires} <= {*job.labels}
+        fits = job.skill == pool.skill and host_labels(pool.requires) <= {*job.labels}
         if attempt is not None and attempt is task.current:
             return  # The report comes again, and is taken once the attempt has been given up.
         if fits and attempt is not None:

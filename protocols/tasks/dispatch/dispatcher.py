@@ -74,7 +74,8 @@ class Dispatcher(Part):
             looked_at = tuple(dirty)
             dirty.clear()
             for pool in looked_at:
-                if (self._quoted.skills or pool.queue.had_bound_runs) and self._quoted.serves(pool):
+                may_quote = self._quoted.skills or pool.queue.had_bound_runs or pool.is_for_panel
+                if may_quote and self._quoted.serves(pool):
                     pool.retried.clear()
                     self._quoted.fill(pool, now)
                     continue

@@ -6,6 +6,7 @@ many times, must keep working. The digest that tells identical calls is also the
 
 from collections import OrderedDict
 
+from mesh.definitions.panel_labels import panel_labels
 from protocols.machine import Now
 from protocols.tasks.bounds import call_digest
 from protocols.tasks.causes import owner_in
@@ -42,6 +43,8 @@ class Loops:
                 owner += f"\0\0{limits.min_confidence}"  # Others may accept a less sure agent.
             if bounds.skill.cache_ms and (worth := envelope.worth) and worth.error is not None:
                 owner += f"\0\0\0{worth.error}"
+            if envelope.requires:  # No agent of a panel gets another's result, or repeats its call.
+                owner += "".join([f"\0\0\0\0{it}" for it in panel_labels(envelope.requires)])
             digest = call_digest(
                 envelope.space + owner, envelope.skill, envelope.version, task.input
             )

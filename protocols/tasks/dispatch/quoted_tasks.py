@@ -28,8 +28,10 @@ Invariants:
 import random
 from dataclasses import dataclass, field
 
+from msgspec import Raw
 from msgspec.structs import replace
 
+from mesh.definitions.panel_labels import BIDS, DECLINED, named_agent
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
     BYTE_NS,
@@ -41,10 +43,18 @@ from protocols.quotes import (
     named_inputs,
     share_of,
 )
-from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
+from protocols.tasks.awards import (
+    BIDS_LIMIT,
+    NO_BIDDER,
+    QUOTE,
+    Award,
+    declined_text,
+    no_bidder_text,
+)
 from protocols.tasks.bounds import HOLDS_LIMIT
 from protocols.tasks.causes import owner_in
 from protocols.tasks.context import LeaderContext
+from protocols.tasks.dispatch.panels import Panels
 from protocols.tasks.dispatch.staying_costs import StayingCosts
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -53,7 +63,7 @@ from protocols.tasks.messages import ReserveForQuote
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement import transitions
-from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
@@ -65,11 +75,13 @@ from protocols.tasks.placement.quote_ranking import (
     Bidder,
     Bidders,
     Ranking,
+    bidders_in,
     is_beyond_vote,
 )
 from protocols.tasks.placement.scheduler import Pace, Pool, pool_of
 from protocols.tasks.state.quote_holds import QuoteHold, hold_number
-from protocols.tasks.state.task import ACCEPTED, DEAD, GONE_OUT, OK, Attempt, Task
+from protocols.tasks.state.task import ACCEPTED, DEAD, FAILED, GONE_OUT, OK, Attempt, Task
+from protocols.wire import encode
 
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
 """The most open lots of one pool, and the most bytes of their tasks."""
@@ -137,6 +149,7 @@ class _Bidding:
     Attributes:
         invited: The peers that were invited in this round, which ends with a bid or the last host.
         ask_at: When the next round begins, if there is no bid.
+        unbid_at: Since when a panel's task has had no bid.
         failures: By peer and bidder, in how many rounds in a row its quote handler has failed.
     """
 
@@ -153,6 +166,7 @@ class _Bidding:
     is_unbid: bool = False
     asked_at: int = 0
     ask_at: int = NEVER
+    unbid_at: int = NEVER
     rounds: int = 0
     quotes: int = 0
     failures: dict[tuple[bytes, str], int] = field(default_factory=dict)
@@ -172,7 +186,9 @@ class QuotedTasks(TimedPart):
         rng: random.Random,
         records: AgentRecords,
         staying_costs: StayingCosts,
+        panels: Panels,
     ) -> None:
+        self._panels = panels
         self._meters = context.hooks.meters
         self._staying_costs = staying_costs
         self._catalogue = context.catalogue
@@ -203,6 +219,8 @@ class QuotedTasks(TimedPart):
 
     def serves(self, pool: Pool) -> bool:
         """Return whether agents bid for each task of this pool, instead of for slots."""
+        if pool.is_for_panel:
+            return True
         hosts = self.skills.get((pool.skill, pool.version), ())
         is_quoted = pool.queue.had_bound_runs or (pool.to in hosts if pool.to else bool(hosts))
         if is_quoted and pool.to and not self._hosts(pool):
@@ -216,6 +234,8 @@ class QuotedTasks(TimedPart):
             hosts = self._hosts(pool)
             invitees = Invitees(self._catalogue, pool, hosts)
             window = self._windows[pool] = _Window(pool, hosts, invitees)
+        if pool.is_for_panel:
+            self._panels.tend(pool, bool(window.hosts), now)
         self._start_ready(now)
         most_lots = min(LOTS_LIMIT, max(1, ASKED_LIMIT // window.invitees.most_agents))
         while window.hosts and window.lots < most_lots and window.size < LOTS_BYTES:
@@ -371,6 +391,8 @@ class QuotedTasks(TimedPart):
         bidding.is_asking = False
         if is_waiting and self._lacks_agent(bidding):
             window.to_ask[bidding] = None
+        elif is_waiting and BIDS in window.pool.requires:
+            self._list_bidders(bidding, now)
         elif is_waiting:
             self._rank(bidding, now)
             if bidding.ranking.winner is None:
@@ -382,6 +404,12 @@ class QuotedTasks(TimedPart):
                 _drop_abstentions(bidding)
                 if task.is_kept:
                     self._staying_costs.quoted_for(task, bidding.ranking.bids[0], now)
+
+    def _list_bidders(self, bidding: _Bidding, now: Now) -> None:
+        """End a task that only asks for bids with the names of its bidders."""
+        ranking = self._bidders.rank(bidding.task, bidding.answers, bidding.window.hosts, now)
+        self._drop(bidding)
+        self._outcomes.computed(bidding.task, Raw(encode(bidders_in(ranking))), now)
 
     def _lacks_agent(self, bidding: _Bidding) -> bool:
         """Return whether an agent's host was silent, and another of its hosts can be asked."""
@@ -436,7 +464,7 @@ class QuotedTasks(TimedPart):
             _line_up(task, winner)
         winner.lined[bidding.priority] = winner.lined.get(bidding.priority, 0) + 1
         task.waits_for = f"a slot of {bidding.ranking.bids[0].name}, which has made the best bid"
-        bidding.ask_at = NEVER
+        bidding.ask_at = bidding.unbid_at = NEVER
         self._ready[winner] = None
         self._review_by(now.monotonic_ns + REVIEW_LEAST_NS)
 
@@ -459,7 +487,10 @@ class QuotedTasks(TimedPart):
         may_bid |= any(it.answer == "silent" and not has_failed(it) for it in quotes.values())
         may_bid |= bidding.ranking.has_absent_bidder
         may_bid |= is_expected_back(task, self._catalogue, now)
-        if all(answers.values()) and not (absent or may_bid or task.ending is not None):
+        if window.pool.is_for_panel:
+            if self._ends_unanswered(bidding, {it.answer for it in quotes.values()}, may_bid, now):
+                return
+        elif all(answers.values()) and not (absent or may_bid or task.ending is not None):
             self._drop(bidding)
             text = no_bidder_text(window.pool.skill, bids)
             self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
@@ -477,6 +508,25 @@ class QuotedTasks(TimedPart):
         bidding.ask_at = min(now.monotonic_ns + pause_ns, expected_until)
         self._review_by(bidding.ask_at)
         self._gate.backlog.set_aside(task)
+
+    def _ends_unanswered(self, bidding: _Bidding, kinds: set[str], may_bid: bool, now: Now) -> bool:
+        """End a panel's task if its agent has declined it, fails to quote, or stays away."""
+        task, bids = bidding.task, bidding.ranking.bids
+        bidding.unbid_at = min(bidding.unbid_at, now.monotonic_ns)
+        is_answered = bool(kinds) and not may_bid
+        is_late = bidding.unbid_at + RETURN_NS <= now.monotonic_ns
+        if not ((is_answered or is_late) and self._panels.may_give_up(task, now)):
+            return False
+        self._drop(bidding)
+        if not is_answered:
+            self._panels.give_up(task, now)
+        elif kinds <= {"abstained", "bid"}:
+            text = declined_text(named_agent(task.envelope.requires), bids)
+            self._outcomes.end(task, FAILED, DECLINED, text, now, None)
+        else:
+            text = no_bidder_text(task.envelope.skill, bids)
+            self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
+        return True
 
     # Starting, and what happens to tasks meanwhile.
 
@@ -580,7 +630,8 @@ class QuotedTasks(TimedPart):
                     self._ask_again(bidding)
                 self._review_by(now.monotonic_ns)
         for pool in self._pools.all():
-            if (self.skills or self._had_skills or pool.queue.had_bound_runs) and len(pool.queue):
+            may_quote = self.skills or self._had_skills or pool.queue.had_bound_runs
+            if (may_quote or pool.is_for_panel) and len(pool.queue):
                 self._pools.touch(pool)
         self._had_skills = bool(self.skills)
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
+from mesh.definitions.panel_labels import host_labels
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
 from protocols.sources import UNKNOWN, of_peers
@@ -145,7 +146,7 @@ class Losses:
                 continue
             attempt, pool = task.current, pool_of(task)
             fits = (asked.skill, asked.version) == (pool.skill, pool.version)
-            fits = fits and {*pool.requires} <= {*asked.labels} and pool.to in (b"", link)
+            fits = fits and host_labels(pool.requires) <= {*asked.labels} and pool.to in (b"", link)
             if fits and (lost := self._readoption.candidate(task, key.attempt)) is not None:
                 if not self._readoption.take_back(task, lost, now):
                     continue

@@ -92,6 +92,7 @@ from protocols.tasks.state.failures import (
     with_earlier_agents,
 )
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
+from protocols.tasks.state.opinions import contested_opinion
 from protocols.tasks.state.people import PLACE
 from protocols.tasks.state.steps import Steps, size_of
 from protocols.tasks.state.strays import attach_strays
@@ -109,6 +110,7 @@ from protocols.tasks.state.task import (
     WAITING,
     Attempt,
     Task,
+    opinion_of,
     own_message,
     restore_outcome,
     steps_of,
@@ -243,6 +245,9 @@ class Outcomes:
             self._gate.note(task, has_gap=False)
         elif task.account.has_gap and task.bounds.skill.cache_ms and not outcome.incomplete:
             self.warn(task, (NOT_CACHED,), now)
+        envelope = task.envelope
+        if envelope.parent and self._catalogue.has_rivals((envelope.skill, envelope.version)):
+            self._note_opinion(task, attempt)
         self.leave(task)
         task.move(DONE)
         attempt.status = outcome.status
@@ -265,6 +270,11 @@ class Outcomes:
             agent=attempt.agent,
         )  # fmt: skip
         self._close(task, end, now)
+
+    def _note_opinion(self, task: Task, attempt: Attempt) -> None:
+        is_recorded = Rule.OPINIONS.holds_in(task.envelope.mesh_version)
+        if is_recorded and (opinion := contested_opinion(task, attempt, self._catalogue)):
+            self._gate.note(task, opinion=opinion)
 
     def end(
         self,
@@ -498,6 +508,10 @@ class Outcomes:
         """End a task with the cached result of an identical task."""
         self._outbox.emit_about(task, CacheHit(task.id, task.envelope.skill))
         self._done_without_attempt(task, value, confidence, now)
+
+    def computed(self, task: Task, value: msgspec.Raw, now: Now) -> None:
+        """End a task with a result that its leader has worked out."""
+        self._done_without_attempt(task, value, -1, now)
 
     def _done_without_attempt(
         self, task: Task, value: msgspec.Raw, confidence: int, now: Now
@@ -1136,5 +1150,5 @@ def told_of(task: Task) -> Settled:
         task.id, task.state, task.value, task.error_kind, task.error_message,
         task.tries, task.incomplete, task.producer, task.confidence,
         task.elapsed_us, () if steps is None else steps.status.warnings, task.envelope.vector,
-        task.envelope.sources,
+        task.envelope.sources, opinion_of(task) if task.envelope.parent else b"",
     )  # fmt: skip

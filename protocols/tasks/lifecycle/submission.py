@@ -12,6 +12,7 @@ from operator import attrgetter
 import msgspec
 
 from mesh.definitions.limits import PEOPLE
+from mesh.definitions.panel_labels import BIDS, NOT_FINALISED, panel_labels
 from mesh.definitions.quantities import size_text
 from protocols import sources
 from protocols.board_vectors import extended
@@ -618,7 +619,11 @@ class Checks:
         if known.waits_for_workers and not is_direct:
             return self._waiting(spec, known, to, now)
         seen = self._catalogue.labels_seen
-        if requires and not (may_wait and all(label in seen for label in spec.requires)):
+        is_awaited = bool(requires) and (
+            (may_wait and all(label in seen for label in spec.requires))
+            or bool(panel_labels(requires))
+        )
+        if requires and not is_awaited:
             try:
                 self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)
             except Refused as refused:
@@ -711,6 +716,8 @@ class Checks:
             )  # fmt: skip
         if known.queue is not None and (fault := fault_of_queue_options(spec)):
             raise _refused(0, *fault)
+        if requires and panel_labels(requires):
+            self._check_panel(spec, known)
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
         shares_turn = spec.shared_key is True and known.actor is not None
         return envelope_of(
@@ -737,6 +744,17 @@ class Checks:
             mesh_version=self._version.number,
             sensitive=spec.sensitive,
         )
+
+    def _check_panel(self, spec: TaskSpec, known: KnownSkill) -> None:
+        """Refuse a call of `ctx.consult_all` that could not be placed by a quote."""
+        if not self._version.allows("tasks.panel-labels"):
+            raise _refused(0, "OlderPeer", NOT_FINALISED)
+        if known.queue is not None or known.actor is not None:
+            text = f"{spec.skill} belongs to a queue or an actor, so its agents cannot be consulted"
+            raise _refused(0, "InvalidInput", f"{text}: call it with ctx.consult")
+        if spec.strategy != "auction":
+            text = "ctx.consult_all finds each agent itself: leave out `to` and `strategy`"
+            raise _refused(0, "InvalidInput", text)
 
     def _cause(self, spec: TaskSpec, known: KnownSkill) -> bytes:
         if spec.voter is not msgspec.UNSET:
@@ -783,6 +801,8 @@ class Checks:
         if spec.to:
             # The caller wants this peer's own answer (a vote, for example), so skip the cache.
             skill = msgspec.structs.replace(skill, cache_ms=0)
+        if BIDS in spec.requires:  # No handler runs, so the skill's limits have nothing to count.
+            skill = NO_SKILL_TERMS
         if terms.budget is not None:
             principal = "" if spec.parent or spec.submitted_by else spec.principal
             budgets += (Budget(terms.budget, terms.ask, principal),)

@@ -19,16 +19,16 @@ RETURN_NS = 30 * SECOND_NS
 GONE_LIMIT = 4096
 """How many agents that have gone are expected back. The one that went first makes room."""
 Skill = tuple[str, str]
-Agent = tuple[Skill, str, Labels]
-"""A healthy agent without a quote handler: its skill, its name and its labels."""
+Agent = tuple[Skill, str, Labels, bool]
+"""A healthy agent: its skill, its name, its labels, and whether it has a quote handler."""
 
 
 def _agents_in(by_skill: dict[Skill, tuple[AgentAdvert, ...]]) -> tuple[Agent, ...]:
     return tuple(
-        (skill, it.name, it.labels)
+        (skill, it.name, it.labels, it.quotes)
         for skill, adverts in by_skill.items()
         for it in adverts
-        if not (it.is_sick or it.quotes)
+        if not it.is_sick
     )
 
 
@@ -86,8 +86,28 @@ class AbsentHosts(Part):
             del self._gone[next(iter(self._gone))]
 
     def agents_of(self, skill: Skill, now: int) -> list[tuple[str, Labels]]:
-        """Return the names and labels of a skill's agents that have just gone, or fallen sick."""
-        return [key[1:] for key, until in self._gone.items() if key[0] == skill and now < until]
+        """Return the names and labels of a skill's agents that have just gone, or fallen sick.
+
+        Those with a quote handler are left out.
+        """
+        gone = [key for key, until in self._gone.items() if key[0] == skill and now < until]
+        return [(name, labels) for _, name, labels, quotes in gone if not quotes]
+
+    def gone(self, skill: str, version: str, now: int) -> list[tuple[str, Labels]]:
+        """Return the same as `agents_of` for all agents. The version "" stands for any."""
+        gone = [key for key, until in self._gone.items() if key[0][0] == skill and now < until]
+        return [(name, labels) for key, name, labels, _ in gone if version in ("", key[1])]
+
+    def has_just_restarted(self, now: int) -> bool:
+        """Return whether agents that this peer knew before its restart may still be coming back."""
+        return now < (self._starting_until or 0)
+
+    def awaits_members(self, now: int) -> bool:
+        """Return whether this peer has just restarted, and has not heard from a member yet."""
+        return self.has_just_restarted(now) and any(
+            not (peer in self._seen or self._leaders.was_drained(peer))
+            for peer in self._leaders.away()
+        )
 
     def _see(self, peer: bytes, boot: int, skills: frozenset[Skill], now: Now) -> None:
         mono = now.monotonic_ns

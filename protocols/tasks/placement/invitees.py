@@ -7,6 +7,7 @@ labels, however many hosts that takes. Further hosts fill it up, which spreads a
 import random
 from collections.abc import Collection
 
+from mesh.definitions.panel_labels import host_labels
 from protocols.signals import AgentAdvert
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.skills.catalogue import Catalogue
@@ -27,7 +28,7 @@ class Invitees:
     def __init__(self, catalogue: Catalogue, pool: Pool, hosts: list[bytes]) -> None:
         self._hosts = hosts
         self.most_agents = 1
-        wanted, by_agent = frozenset(pool.requires), dict[object, dict[bytes, None]]()
+        wanted, by_agent = host_labels(pool.requires), dict[object, dict[bytes, None]]()
         for peer in hosts:
             agents = catalogue.agents_at(peer, (pool.skill, pool.version)) or _NAMELESS
             self.most_agents = max(self.most_agents, len(agents))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from mesh.definitions.limits import USD
 from protocols.machine import Now
 from protocols.quotes import Load, Quote, is_same_agent
-from protocols.tasks.awards import BEGUN_ELSEWHERE, WON, ScoredBid
+from protocols.tasks.awards import BEGUN_ELSEWHERE, LOST, WON, ScoredBid
 from protocols.tasks.messages import ANEW, AWAY, LIMITED, RETURNED
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
@@ -20,7 +20,7 @@ from protocols.tasks.placement.bound_runs import (
 )
 from protocols.tasks.placement.offers import agent_behind, caller_of, terms_of
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.placement.ranking import Offer, Terms, cost_of, rank
+from protocols.tasks.placement.ranking import DOUBTS, Offer, Terms, cost_of, rank
 from protocols.tasks.placement.scheduler import OVERTAKING_LIMIT, pool_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.failures import failures_by_agent
@@ -210,6 +210,12 @@ class Bidders:
             ahead / load.slots, _failures(task, peer, quote),
             doubt="" if quote.answer == "bid" else "made no bid",
         )  # fmt: skip
+
+
+def bidders_in(ranking: Ranking) -> list[str]:
+    """Return the names of the agents whose bids are acceptable, the best first."""
+    acceptable = (WON, LOST, *DOUBTS)
+    return list(dict.fromkeys(bid.record for bid in ranking.bids if bid.outcome in acceptable))
 
 
 def _bounded(terms: Terms, task: Task, now: Now) -> Terms:

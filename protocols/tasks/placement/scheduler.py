@@ -26,6 +26,7 @@ from heapq import heapreplace
 from itertools import chain, islice
 from operator import attrgetter
 
+from mesh.definitions.panel_labels import panel_labels
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from protocols.signals import LotResult, Shortlist
 from protocols.tasks.awards import Claim
@@ -278,6 +279,8 @@ class Pool:
         self.home = home
         """This peer. Its own slots have no round trip."""
         self.skill, self.version, self.to, self.requires, self.placing = key[:5]
+        self.is_for_panel = bool(self.requires and panel_labels(self.requires))
+        """Whether its tasks are calls of `ctx.consult_all`, which are always placed by quotes."""
         self.band = key[5] if len(key) > 5 else 0
         self.ranking: Tiers | None = None
         """Whose slots the next task may use, if prices matter. `ranked` says how recent it is."""

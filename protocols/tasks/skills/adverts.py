@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from mesh.definitions.limits import QUOTE_INPUTS_LIMIT
+from mesh.definitions.panel_labels import admits_agent, host_labels
 from protocols.quotes import agent_of, is_own, labels_of
 from protocols.signals import AgentAdvert, Group, Labels, QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills
@@ -62,9 +63,16 @@ def _agents(command: HostSkills) -> dict[tuple[str, str], tuple[AgentAdvert, ...
 def eligible(agents: tuple[AgentAdvert, ...], requires: Labels) -> tuple[AgentAdvert, ...]:
     """Return a host's agents that have all the required labels, or all of them if none has.
 
-    In that case only the host as a whole has the labels, so any of its agents may serve.
+    In that case only the host as a whole has the labels, so any of its agents may serve. A label
+    that names an agent leaves only that one.
     """
-    return tuple([it for it in agents if set(requires).issubset(it.labels)]) or agents
+    if not requires:
+        return agents
+    wanted, agents = (
+        host_labels(requires),
+        tuple([it for it in agents if admits_agent(requires, it.name)]),
+    )
+    return tuple([it for it in agents if wanted.issubset(it.labels)]) or agents
 
 
 def with_lacking_labels(command: HostSkills) -> HostSkills:

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 import msgspec
 
+from mesh.definitions.panel_labels import admits_agent, host_labels, named_agent
 from mesh.definitions.replay_rules import is_strict
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
@@ -128,6 +129,8 @@ class Catalogue(Part):
         self._adverts: dict[bytes, Mapping[tuple[str, str], SkillAdvert]] = {}
         """By host and skill. Hosts with equal adverts share one mapping."""
         self._labels: dict[bytes, Labels] = {}
+        self._has_rivals: dict[tuple[str, str], bool] = {}
+        """The answers of `has_rivals`, until a skill's hosts change."""
         self.troubled: dict[bytes, None] = {}
         """The live peers at which some agent is paused, avoided or failing."""
         self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
@@ -289,7 +292,9 @@ class Catalogue(Part):
 
     def own_slots(self, skill: str, version: str, requires: Labels = ()) -> int:
         """Return the slots that this peer's healthy own agents have for a call."""
-        has_labels = self._own_labels.issuperset(requires)
+        has_labels = self._own_labels.issuperset(host_labels(requires))
+        if requires and self._lacks_agent(self._me, (skill, version), requires):
+            return 0
         return self._own_slots.get((skill, version), 0) if has_labels else 0
 
     def _declare_waiting(self, spec: SkillSpec) -> None:
@@ -352,6 +357,8 @@ class Catalogue(Part):
                 self._sick.setdefault(key, {})[peer] = None
 
     def _add_host(self, peer: bytes, key: tuple[str, str], digest: bytes) -> None:
+        if key in self._has_rivals:
+            del self._has_rivals[key]
         if key not in self._hosts:
             self._hosts[key], self._digests[key] = {}, {}
             self._versions.setdefault(key[0], {})[key[1]] = None
@@ -364,6 +371,8 @@ class Catalogue(Part):
 
     def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
         for key in keys:
+            if key in self._has_rivals:
+                del self._has_rivals[key]
             if self.quoted.get(key, {}).pop(peer, None) and not self.quoted[key]:
                 del self.quoted[key]
             hosts = self._hosts.get(key)
@@ -459,7 +468,28 @@ class Catalogue(Part):
             return []
         advert = self._advert_at(peer, key)
         groups = ((),) if advert is None else advert.label_sets or (self._labels[peer],)
-        return min(([label for label in requires if label not in has] for has in groups), key=len)
+        wanted = host_labels(requires)
+        if len(wanted) < len(requires) and self._lacks_agent(peer, key, requires):
+            return [label for label in requires if label not in wanted]
+        return min(
+            ([it for it in requires if it in wanted and it not in has] for has in groups), key=len
+        )
+
+    def _lacks_agent(self, peer: bytes, key: tuple[str, str], requires: Labels) -> bool:
+        """Return whether some labels name an agent that a host does not have."""
+        agents = self.agents_at(peer, key)
+        return bool(named_agent(requires)) and not any(
+            admits_agent(requires, it.name) for it in agents
+        )
+
+    def has_rivals(self, key: tuple[str, str]) -> bool:
+        """Return whether agents of different names have a skill."""
+        if (known := self._has_rivals.get(key)) is None:
+            hosts = self._hosts.get(key, ())
+            known = len({it.name for peer in hosts for it in self.agents_at(peer, key)}) > 1
+            if hosts:
+                self._has_rivals[key] = known
+        return known
 
     # Skills.
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from mesh.definitions.panel_labels import host_labels
 from protocols.machine import SECOND_NS
 from protocols.signals import Labels, SkillAdvert
 from protocols.tasks.parameters import SPECS_LIMIT
@@ -64,5 +65,5 @@ class RemoteSkills:
             peer
             for (peer, (name, number, labels)), until in self._withdrawn.items()
             if now < until and name == skill and version in ("", number)
-            if {*requires} <= {*labels}
+            if host_labels(requires) <= {*labels}
         ]

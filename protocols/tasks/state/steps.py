@@ -327,7 +327,7 @@ def told_of(step: StepSnapshot) -> StepTold:
     return StepTold(
         step.place, step.kind, step.label, step.state, value, step.error_kind,
         step.error_message, child, step.attempts, step.fingerprint, step.is_withdrawn,
-        confidence=step.confidence, heard=step.heard,
+        confidence=step.confidence, heard=step.heard, opinion=step.opinion,
     )  # fmt: skip
 
 

@@ -27,6 +27,7 @@ Invariants:
 """
 
 from collections.abc import Iterable, Sized
+from hashlib import blake2b
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -38,7 +39,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import NOTHING, UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import ANEW, AWAY, CALL, NIL, SPENT, Outcome
+from protocols.tasks.messages import ANEW, AWAY, CALL, NIL, OPINION_BYTES, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, StepSnapshot, TaskSnapshot
 from protocols.tasks.skill_specs import KnownSkill
@@ -729,8 +730,18 @@ def ended_call(caller: Task, step: StepSnapshot, child: Task, wall: int) -> Step
         step.place, CALL, step.label, child.state, child.value, child.error_kind,
         child.error_message, child.id, NIL, step.begun_wall_ns, wall, attempts=child.tries,
         fingerprint=step.fingerprint,
-        confidence=child.confidence if has_confidence else -1,
+        confidence=child.confidence if has_confidence else -1, opinion=opinion_of(child),
     )  # fmt: skip
+
+
+def opinion_of(task: Task) -> bytes:
+    """Return the digest that a task's result shares with its copies (`opinions.py`), if any."""
+    account = task.account
+    if not (account.digest and task.state == DONE and task.bounds.skill.cache_ms):
+        return account.opinion
+    if not Rule.OPINIONS.holds_in(task.envelope.mesh_version):
+        return b""
+    return blake2b((account.cached_from or task.id).encode(), digest_size=OPINION_BYTES).digest()
 
 
 def steps_of(task: Task) -> Steps:

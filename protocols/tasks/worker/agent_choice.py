@@ -4,6 +4,7 @@ Agents without a quote handler share one group of slots, so leaders and the auct
 apart. The host does. A job waits in its group's queue until one of these has a free slot:
 
 - an agent that declares the labels which the job requires, if any of the peer's agents does;
+- the agent that the job names, if it is a call of `ctx.consult_all`;
 - the agent whose price was accepted, if the job was placed by standing prices;
 - the agent that was chosen for it, if it is a voter's (`voter_agents.py`);
 - any agent but the one at which it has failed, if it is a last attempt (`last_attempts.py`).
@@ -11,6 +12,9 @@ apart. The host does. A job waits in its group's queue until one of these has a 
 Jobs that the free agents may not run are overtaken.
 """
 
+from collections.abc import Sequence
+
+from mesh.definitions.panel_labels import admits_agent, host_labels, named_agent
 from protocols.machine import MILLISECOND_NS
 from protocols.quotes import agent_of, is_own
 from protocols.signals import Labels
@@ -42,9 +46,9 @@ class LocalAgents:
 
         That is none of them if no own agent has them all, because then the peer's labels count.
         """
-        wanted = frozenset(requires)
+        wanted = host_labels(requires)
         own = [all_ for key, all_ in self.by_group.items() if key[:2] == skill and is_own(key[2])]
-        has_one = any(wanted.isdisjoint(it.lacks) for all_ in own for it in all_)
+        has_one = any(wanted.isdisjoint(it.lacks) for all_ in own for it in _named(all_, requires))
         return wanted if has_one else frozenset()
 
     def fits(self, key: HostedKey, requires: Labels) -> bool:
@@ -52,10 +56,19 @@ class LocalAgents:
 
         The caller has checked that the group as a whole has them.
         """
-        if not requires or key[:2] not in self.labelled or key not in self.by_group:
-            return True
+        is_labelled = requires and key[:2] in self.labelled and key in self.by_group
+        return not (is_labelled or named_agent(requires)) or bool(self.fitting(key, requires))
+
+    def fitting(self, key: HostedKey, requires: Labels) -> list[PlainAgent]:
+        """Return the agents of a group of slots that may run the jobs with these labels."""
         needed = self.needed(key[:2], requires)
-        return any(needed.isdisjoint(agent.lacks) for agent in self.by_group[key])
+        agents = _named(self.by_group.get(key, ()), requires)
+        return [agent for agent in agents if needed.isdisjoint(agent.lacks)]
+
+
+def _named(agents: Sequence[PlainAgent], requires: Labels) -> Sequence[PlainAgent]:
+    """Return the agents that have the name which some labels ask for, or else all."""
+    return [it for it in agents if admits_agent(requires, fitted(it.name))] if requires else agents
 
 
 def has_other_agent(hosted: Hosted, shunned: str) -> bool:
@@ -72,7 +85,7 @@ def allowed(hosted: Hosted, job: HeldJob) -> list[PlainAgent]:
     agents = [it for it in hosted.agents if job.seller in it.sellers] or hosted.agents
     return [
         agent
-        for agent in agents
+        for agent in _named(agents, job.requires)
         if agent.slots and job.needs.isdisjoint(agent.lacks) and job.only_agent in ("", agent.id)
         if not job.shuns or job.shuns != other_than(fitted(agent.name))
     ]

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.definitions.limits import UNDECODABLE, VOTER_PRINCIPAL, NotAValue, check_value
+from mesh.definitions.panel_labels import host_labels, panel_labels
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
@@ -78,6 +79,7 @@ class _Lot:
     name: str
     issuer: bytes
     task: str
+    requires: Labels
     answers: dict[HostedKey, _Answer] = field(default_factory=dict)
     awaited: int = 0
 
@@ -129,14 +131,14 @@ class Quoting(TimedPart):
         An earlier answer for the same task is used again.
         """
         request, mono = asked.request, now.monotonic_ns
-        skill, wanted = (request.skill, request.version), frozenset(request.requires)
+        skill, wanted = (request.skill, request.version), host_labels(request.requires)
         gone = {key[2]: None for key, end in self._gone.items() if key[:2] == skill and mono < end}
         # The host refuses or reports agents beyond the limit, so it cuts only those that are gone.
         groups = [
             (group, terms)
             for group, terms in (self._groups.get(skill, {}) | gone).items()
             if wanted.issubset(labels_of(group, self._labels))
-            if not wanted or self._worker.agents.fits((*skill, group), request.requires)
+            if not request.requires or self._worker.agents.fits((*skill, group), request.requires)
         ][:QUOTES_PER_PEER_LIMIT]
         if request.principal == VOTER_PRINCIPAL and any(is_own(group) for group, _ in groups):
             fitting = self._worker.fitting(*skill, request.requires)  # See `voter_jobs.py`.
@@ -150,7 +152,7 @@ class Quoting(TimedPart):
             check_value(msgspec.Raw(request.inputs))
         except NotAValue:
             groups = []
-        lot = _Lot(asked.lot, asked.issuer, request.task)
+        lot = _Lot(asked.lot, asked.issuer, request.task, request.requires)
         for group, terms in groups:
             key = (*skill, group)
             answer = _Answer(Quote(bidder_id(group), fitted(agent_of(group)), "bid"))
@@ -280,10 +282,20 @@ class Quoting(TimedPart):
                 quote = replace(quote, load=_load_of(hosted, lot.issuer, now))
             elif quote.answer != "abstained":
                 quote = replace(quote, answer="silent", reason="it is away or unhealthy")
-            quotes.append((key[2], quote))
+            if panel_labels(lot.requires) and not agent_of(key[2]):
+                quotes += [(key[2], it) for it in self._by_agent(key, quote, lot.requires)]
+            else:
+                quotes.append((key[2], quote))
         if quotes[1:]:
             quotes = self._for_voter(lot, quotes)
-        self._outbox.emit(QuotesMade(lot.name, tuple(quotes)))
+        self._outbox.emit(QuotesMade(lot.name, tuple(quotes[:QUOTES_PER_PEER_LIMIT])))
+
+    def _by_agent(self, key: HostedKey, quote: Quote, requires: Labels) -> list[Quote]:
+        """Return a quote for each agent of a group without quote handlers, as a panel needs it."""
+        away = replace(quote, answer="silent", reason="it is away or unhealthy")
+        agents = sorted(self._worker.agents.fitting(key, requires), key=lambda it: it.slots)
+        by_name = {fitted(it.name): quote if it.slots else away for it in agents}
+        return [replace(by_name[name], agent=name) for name in sorted(by_name)]
 
     def _for_voter(self, lot: _Lot, quotes: list[tuple[Group, Quote]]) -> list[tuple[Group, Quote]]:
         """Withdraw the bids for a voter's task, except those of the agent that is to answer."""

@@ -685,5 +685,5 @@ def child_of(step: StepTold) -> Settled:
     """Convert the ended step of a call to the `Settled` outcome of its child task."""
     return Settled(
         step.task, step.state, step.value, step.error_kind, step.error_message, step.attempts,
-        False, b"", step.confidence, 0,
+        False, b"", step.confidence, 0, opinion=step.opinion,
     )  # fmt: skip

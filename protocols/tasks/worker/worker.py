@@ -21,6 +21,7 @@ from collections.abc import Container, Iterable, Sized
 import msgspec
 
 from mesh.definitions.limits import VOTER_PRINCIPAL, NotAValue, check_value
+from mesh.definitions.panel_labels import host_labels, named_agent
 from mesh.definitions.quantities import size_text
 from protocols.board_vectors import dated, extended
 from protocols.board_view import BoardView
@@ -312,7 +313,7 @@ class Worker(Part):
 
     def fitting(self, skill: str, version: str, requires: Labels) -> list[Hosted]:
         """Return the groups that have slots for a skill, and these labels."""
-        wanted = frozenset(requires)
+        wanted = host_labels(requires)
         return [
             hosted
             for (name, number, group), hosted in self._hosted.items()
@@ -453,7 +454,8 @@ class Worker(Part):
                     held.only_agent = chosen.id
                 elif grant is not None and group is hosted:
                     held.seller = grant.seller
-                if group.is_shared and not self._has_agent_for(held):
+                is_named = message.requires and named_agent(message.requires)
+                if (group.is_shared or is_named) and not self._has_agent_for(held):
                     refused.setdefault("sick", []).append(JobKey(job.task, job.attempt))
                     continue
                 jobs[key] = held
@@ -481,7 +483,10 @@ class Worker(Part):
         """Note which labels choose a job's agent, and return whether such a one takes tasks."""
         if job.requires and job.hosted.by_agent:
             job.needs = self.agents.needed(job.hosted.key[:2], job.requires)
-        return bool(allowed(job.hosted, job))
+        agents = allowed(job.hosted, job)
+        if named_agent(job.requires) and not agent_of(job.hosted.group):
+            job.agents = tuple([it.id for it in agents])  # Even if its group's agents change.
+        return bool(agents)
 
     def _await_board(self, held: HeldJob) -> bytes:
         """Ask the blackboard for a vector that a job lacks, if there is one, and return it."""

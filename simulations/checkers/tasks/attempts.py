@@ -7,12 +7,14 @@ Invariants:
         may bring the attempt back.
     earned-result: a task is done only by a peer whose own handler ended it well, or by people where
         it is put to them. A call of an actor may take its result from a turn that earned it.
-        A queue's task is done by its last taker.
+        A queue's task is done by its last taker. One that only collects bids is done by its
+        leader, and is never handed to an agent.
 """
 
 import msgspec
 
 from mesh.definitions.limits import PEOPLE
+from mesh.definitions.panel_labels import BIDS
 from protocols.partitions.events import LeadershipStarted
 from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled, TaskView
 from protocols.tasks.options import QUEUE
@@ -93,6 +95,10 @@ class AttemptsRunOnce:
         """Does nothing, because all checks are made during the run."""
 
 
+def _collects_bids(world: World, task: str) -> bool:
+    return any(BIDS in it.core.tasks.required_labels(task) for it in world.peers if it.core)
+
+
 def _was_finished_by_taker(view: TaskView) -> bool:
     return view.strategy == QUEUE and bool(view.history) and view.history[-1].status == OK
 
@@ -135,6 +141,10 @@ class ResultsAreEarned:
                         self._check(world, peer, settled.task, settled.producer)
 
     def _check(self, world: World, peer: SimulatedPeer, task: str, producer: bytes) -> None:
+        if not producer and _collects_bids(world, task):
+            if task in self._latest:
+                raise Violation(f"earned-result: an agent got {task}, which only collects bids")
+            return
         if not producer and any(view.is_cached for _, view in world.views(task)):
             return
         if not producer and any(_was_finished_by_taker(view) for _, view in world.views(task)):

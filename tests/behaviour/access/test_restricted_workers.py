@@ -73,6 +73,7 @@ VERBS = {
     "board.author": ({"key": "hr/1"}, "--board-read"),
     "feedback": ({"task": "other", "score": 1, "reviewer": ["mine", 1]}, "no such task"),
     "scores": ({"authors": ["judge"]}, "--calls judge"),
+    "panel": ({"skill": "judge"}, "--calls judge"),
     "chain.post": ({"edits": [{"key": "hr/1", "value": 1}], "nonce": "n"}, "--board-write"),
     "chain.wait": ({"chain": "0" * 32}, OWN_POSTS),
     "chain.cancel": ({"chain": "0" * 32}, OWN_POSTS),

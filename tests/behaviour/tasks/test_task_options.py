@@ -59,7 +59,9 @@ EXAMPLES = {
     "tags": ({"ticket": 7}, lambda task: task.envelope.tags == (("ticket", "7"),)),
 }
 """For each option, a value, and whether a stored task shows that value."""
-NOT_STORED = {"patience", "awaited", "fresh", "repeatable", "name", "undoes", "shared_key"}
+NOT_STORED = {
+    "patience", "awaited", "fresh", "repeatable", "name", "undoes", "shared_key", "best", "one_per",
+}  # fmt: skip
 """These options say how a task is submitted, and are not properties of the task."""
 NOT_TAKEN = {
     "client": set(),

@@ -35,8 +35,8 @@ FROZEN = [
     (
         RunAnswer(1, page=PAGE),
         "9ab07461736b732e72756e2d616e7377657201a0a0949fa174a56f72646572a131a172a777616974696e67a0"
-        "a0c202c2a0c000c00091c40180919ea131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c2c2ffc40003"
-        "c0c0c0c0c0",
+        "a0c202c2a0c000c00091c40180919fa131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c2c2ffc400c4"
+        "0003c0c0c0c0c0",
     ),
     (
         DetailsWanted(1, "t", "p", (2, "q"), 3),
@@ -44,8 +44,8 @@ FROZEN = [
     ),
     (
         RunAnswer(1, details=DETAILS),
-        "9ab07461736b732e72756e2d616e7377657201a0a0c094a17491989ea131a46e6f7465a36e6f77a4646f6e65"
-        "c0a0a0a000c400c2c2ffc400010203a26279c0c2c0049192c4027b7dc0c0c0c0c0",
+        "9ab07461736b732e72756e2d616e7377657201a0a0c094a17491989fa131a46e6f7465a36e6f77a4646f6e65"
+        "c0a0a0a000c400c2c2ffc400c400010203a26279c0c2c0049192c4027b7dc0c0c0c0c0",
     ),
     (
         ForkWanted(1, "t", "p", "k", "2", True, False, 3),

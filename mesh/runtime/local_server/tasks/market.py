@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
 from mesh.definitions.limits import UNITS
+from mesh.definitions.panel_labels import TOO_FEW_AGENTS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
@@ -31,11 +32,13 @@ from mesh.runtime.local_server.run_requests import ask_about_run
 from mesh.runtime.local_server.views.agent_rows import agent_rows
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
 from protocols.scores import MILLION
+from protocols.signals import LabelsField
 from protocols.tasks.events import RunAnswered
 from protocols.tasks.messages import TOLD_CALLS_LIMIT, FeedbackTold, FeedbackWanted, TaskId
 from protocols.tasks.placement.agent_records import RecordView
+from protocols.tasks.placement.offers import NAMELESS
 from protocols.wire import CountField, NameField, fitted
 
 FIRST_REQUEST = 1 << 43
@@ -49,6 +52,8 @@ VOTED = (
     "it has held a vote, whose voters do not bid and have no records. To choose among agents by "
     "their scores, call the skill instead"
 )
+START_S, START_LOOK_S = 30, 0.1
+"""For how long a panel waits for agents that may be starting, and how often it looks for them."""
 PAGE = 64
 """How many shares of records are read before the peer's other work has a turn."""
 
@@ -70,6 +75,15 @@ class _Scores(msgspec.Struct, forbid_unknown_fields=True):
     authors: list[str]
 
 
+class _Panel(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``panel``."""
+
+    skill: NameField
+    version: NameField = ""
+    requires: LabelsField = ()
+    one_per: NameField = ""
+
+
 class _Records(msgspec.Struct, forbid_unknown_fields=True):
     """The arguments of ``records`` and ``agents``."""
 
@@ -77,7 +91,7 @@ class _Records(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class MarketService:
-    """Answers ``feedback``, ``records`` and ``agents`` for one peer's clients and handlers."""
+    """Answers the requests about agents and their scores for one peer's clients and handlers."""
 
     hears = (RunAnswered,)
 
@@ -87,7 +101,9 @@ class MarketService:
         driver: CommandSink,
         now: Callable[[], Now],
         waits: Waits | None = None,
+        is_loading: Callable[[], bool] = bool,
     ) -> None:
+        self._is_loading = is_loading
         self._core = core
         self._now = now
         self._requests = PendingRequests[RunAnswered](driver, waits, FIRST_REQUEST)
@@ -102,7 +118,7 @@ class MarketService:
         """Return the handlers by verb. Each takes the arguments and the user who asks."""
         return {
             "feedback": self._feedback, "records": self._records, "agents": self._agents,
-            "scores": self._scores,
+            "scores": self._scores, "panel": self._panel,
         }  # fmt: skip
 
     async def _feedback(self, arguments: Any, user: str) -> dict[str, Any]:
@@ -208,6 +224,47 @@ class MarketService:
         members = filter(None, (gossip.myself(), *gossip.members()))
         failures = partial(self._core.tasks.quote_failures, now=self._now())
         return agent_rows(members, records, checked(arguments, _Records).skill, failures)
+
+    async def _panel(self, arguments: Any, user: str) -> dict[str, str]:
+        """Return the agents that have a skill, each with its label of the kind `one_per`, or ""."""
+        asked = checked(arguments, _Panel)
+        await self._await_start(asked)
+        agents = self._core.tasks.panel(asked.skill, asked.version, asked.requires, self._now())
+        found = dict.fromkeys(agents, "")
+        lack = f"only the agent {next(iter(found))} has" if found else "no agent has"
+        if kind := asked.one_per and f"{asked.one_per}:":
+            own = {name: [it for it in agents[name] if it.startswith(kind)] for name in agents}
+            found = {name: labels[0] for name, labels in own.items() if labels}
+        if len(set(found.values()) if kind else found) >= 2:
+            return found
+        labelled = f" and the label {' and '.join(asked.requires)}" * bool(asked.requires)
+        text = (
+            f"{lack} the skill {asked.skill}{labelled}: start another, or call it with ctx.consult"
+        )
+        if len(agents) >= 2:
+            text = (
+                f"the agents of {asked.skill} do not have two different labels that begin with "
+                f"{kind!r}: declare one for each, as in Agent(name, labels=['{kind}NAME'])"
+            )
+        raise Refused(TOO_FEW_AGENTS, f"ctx.consult_all needs at least two agents, but {text}")
+
+    async def _await_start(self, asked: _Panel) -> None:
+        """Wait for agents that may be starting, whose absence would make a panel smaller unnoticed.
+
+        A peer that has restarted has forgotten the other peers' agents, but their records remain.
+        """
+        tasks, until = self._core.tasks, self._now().monotonic_ns + START_S * SECOND_NS
+        while self._is_loading() and self._now().monotonic_ns < until:
+            await self._waits.sleep(START_LOOK_S)
+        if not tasks.has_just_restarted(self._now()):
+            return
+        views = await self._views(asked.skill)
+        known = {it.agent for it in views if asked.version in ("", it.version)}
+        while tasks.has_just_restarted(now := self._now()):
+            agents = tasks.panel(asked.skill, asked.version, (), now)
+            if len(agents) >= 2 and all(it in agents or it.startswith(NAMELESS) for it in known):
+                return
+            await self._waits.sleep(START_LOOK_S)
 
     async def _scores(self, arguments: Any, user: str) -> dict[str, tuple[float, float]]:
         """Add up the scores of each author, which is a skill or else an agent."""

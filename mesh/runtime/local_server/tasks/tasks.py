@@ -852,6 +852,7 @@ def _kept_step(step: StepTold) -> KeptStep:
         is_withdrawn=step.is_withdrawn,
         is_paused=step.is_paused,
         confidence=step.confidence,
+        opinion=step.opinion,
     )
 
 
@@ -864,6 +865,7 @@ def _settled_task(end: events.Settled, producer: str, leader: str) -> SettledTas
     return SettledTask(
         end.task, end.state, end.value or NIL, end.error_kind, end.error_message, end.attempts,
         end.incomplete, producer, end.confidence, end.elapsed_us, leader, end.warnings,
+        end.opinion,
     )  # fmt: skip
 
 
