@@ -22,6 +22,7 @@ from mesh.backup.restore_board import OldBoard
 from mesh.backup.restore_report import Survey
 from mesh.core.routing import LOG, TASKS
 from mesh.storage.version_file import require_readable
+from protocols.blackboard import update_order
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.founding import check_numbers, found
 from protocols.partitions.membership.members import site_at
@@ -126,7 +127,10 @@ class Contents:
             "paused": self._is_paused,
             "board_keys": self.board.count_keys(),
             "board_rejected": self.board.rejected,
-            "strong_keys": sum(key != EXPECTED_KEY for key, _, _ in self._ledger.entries),
+            "strong_keys": sum(
+                key != EXPECTED_KEY and not key.startswith(update_order.PREFIX)
+                for key, _, _ in self._ledger.entries
+            ),
             "electors": self._electors,
             "votes_wait": self._votes_wait,
             "blobs": sum(part.rows for part in manifest.sections.get(CONTENTS, ())),

@@ -12,4 +12,5 @@ docs/design/blackboard.md gives the design. Read the code in this order:
 7. `blackboard` joins these parts into one state machine, whose settings are in `parameters`.
 8. `change_feed` and `key_versions` tell watchers and reactions what has changed.
 9. `records`, `storage/` and `write_behind` make the blackboard durable.
+10. `update_order` and `update_view` serve `board.update`, which the electors put in order.
 """

@@ -100,6 +100,7 @@ from protocols.blackboard.sync.short_digests import ShortDigests
 from protocols.blackboard.sync.statement_exchange import StatementExchange
 from protocols.blackboard.sync.statements import Statements
 from protocols.blackboard.sync.vector_tree import bucket_of
+from protocols.blackboard.update_view import UpdateView
 from protocols.blackboard.values.attempts import REMOVING
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.policies import CompileSchema, Policies, Policy
@@ -229,6 +230,7 @@ class Blackboard:
         self.replica.salt = int.from_bytes(place) >> 2
         self._feed = ChangeFeed(store, place)
         self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up, self.freshness)
+        self.updates = UpdateView(self.replica, self.key_versions, clock, version)
         self._restart = RestartCheck(parameters, members, overlay, version, outbox, disk_epoch != 0)
         self._local_writes = LocalWrites(
             keyring, parameters, rng, store, quota, policies, members, outbox, disk_epoch,

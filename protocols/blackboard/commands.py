@@ -6,6 +6,7 @@ import msgspec
 
 from protocols.blackboard.log.ops import Attempt, Turn
 from protocols.blackboard.values.receipts import ADDING
+from protocols.blackboard.values.staged_updates import Place, StagedUpdate
 from protocols.board_view import SeenVersion
 from protocols.wire import CountField
 
@@ -59,6 +60,21 @@ class Once(msgspec.Struct, frozen=True, gc=False):
     settled: Annotated[str, msgspec.Meta(max_length=512)] = ""
 
 
+class StageUpdate(msgspec.Struct, frozen=True, gc=False):
+    """Makes a write of one put only stage it, as an update. `staged` gets that put's contents."""
+
+    staged: StagedUpdate
+    keeps_expiry: bool
+
+
+class FinishUpdate(msgspec.Struct, frozen=True, gc=False):
+    """Makes a write without edits clear a place, and publish `staged` as the update `number`."""
+
+    place: Place
+    staged: StagedUpdate | None = None
+    number: int = 0
+
+
 class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     """A request to apply some edits atomically. The event `BoardWritten` answers it.
 
@@ -86,6 +102,7 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     """Whether `attempt` was replaced. Its puts, and deletes of others' writes, are Superseded."""
     may_share: bool = False
     """Whether other requests are under way, with which this one should share a segment."""
+    update: StageUpdate | FinishUpdate | None = None
 
     @property
     def adds(self) -> bool:

@@ -20,6 +20,8 @@ from protocols.tasks.events import RunJob
 Phase = Literal["before", "after"]
 REMOTE = ("strong", "decide", "publish", "contribute")
 """A peer passes these requests on to others, so a later request of an attempt may overtake them."""
+UPDATE = "board.update"
+"""The name of an update's write, which goes through the electors too."""
 BOOKKEEPING = (*ORDERING, "chunks", "context changes", "undo steps")
 """The labels of records that stand for none of the application's work."""
 ORIGIN: ContextVar[str] = ContextVar("mesh_origin", default="")
@@ -48,7 +50,8 @@ class Effect(NamedTuple):
     @property
     def is_remote(self) -> bool:
         """Whether it is one of the `REMOTE` requests."""
-        return self.kind in ("write", "vote", "request") and self.name.partition(".")[0] in REMOTE
+        is_passed_on = self.name == UPDATE or self.name.partition(".")[0] in REMOTE
+        return self.kind in ("write", "vote", "request") and is_passed_on
 
 
 HANDLER = Effect("handler", "")
@@ -110,6 +113,8 @@ def _brief(value: object) -> str:
 
 def _request(verb: str, arguments: Any) -> Effect:
     given = arguments if isinstance(arguments, dict) else {}
+    if verb == "board.write" and "update" in given:
+        return Effect("write", UPDATE, repr(given["edits"][0]["key"]))
     if parts := given.get("edits") or given.get("actions"):
         name = f"{verb.partition('.')[0]}.{parts[0].get('action') or parts[0].get('do')}"
         keys = filter(None, (part.get("key") or part.get("name") for part in parts))

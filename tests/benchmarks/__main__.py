@@ -40,6 +40,7 @@ BENCHMARKS = (
     "shared_memory",
     "blobs",
     "decisions",
+    "updates",
     "workflows",
     "replication",
     "actors",

@@ -46,6 +46,7 @@ BENCHMARKS = {
     "real_text": Benchmark(f"--collections {COLLECTIONS}", timeout_s=900),
     "reactions": Benchmark("--brief"),
     "decisions": Benchmark("--brief"),
+    "updates": Benchmark(),
     "replication": Benchmark("--rounds 0 --takeovers 3"),
     "idle": Benchmark(),
     "takers": Benchmark(),

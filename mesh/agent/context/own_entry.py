@@ -141,8 +141,9 @@ class OwnEntry:
         return edit if value is None else edit | {"value": value}
 
     def actions_in(self, asked: BoardAsked) -> list[str]:
-        """Return what a request does to the entry."""
-        edits = asked.arguments["edits"] if asked.verb in BOARD_WRITES else ()
+        """Return what a request does to the entry. An update has read it, and is no write-back."""
+        is_write = asked.verb in BOARD_WRITES and "update" not in asked.arguments
+        edits = asked.arguments["edits"] if is_write else ()
         return [edit["action"] for edit in edits if self._is_own(edit["key"])]
 
     def note(self, asked: BoardAsked, answer: Any) -> None:

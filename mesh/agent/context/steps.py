@@ -673,7 +673,7 @@ class Steps(Shared):
         return value
 
     def _for_portion(self, asked: BoardAsked) -> Self:
-        """Returns a view in which a later step of `delete_many` has its own name or key."""
+        """Returns a view in which a later step of `delete_many` or `update` has its own name."""
         name, key = self._options.name, self._options.key
         if not ((name or key) and (portion := portion_name(asked))):
             return self

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from mesh.local.errors import UNREACHABLE, Refused
 from mesh.local.options import Backoff
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.update_requests import UpdateAsked
 
 NOT_SETTLED = ("NoQuorum", "NoElectorate")
 """The electors were not reached, and nothing has changed."""
@@ -45,6 +46,8 @@ OF_BLOBS = Retry((TIMEOUT,))
 
 def of_request(asked: BoardAsked) -> Retry:
     """Return the retry policy for a request to the blackboard."""
+    if isinstance(asked, UpdateAsked):
+        return Retry(NOT_SETTLED)
     if asked.verb != "strong":
         return NEVER
     return Retry(NOT_SETTLED + MAYBE_SETTLED if asked.may_repeat else NOT_SETTLED)

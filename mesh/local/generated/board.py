@@ -10,13 +10,14 @@ JSON data, or anything that can be converted to it, such as dataclasses, structs
 
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from msgspec import UNSET, UnsetType
 
 from mesh.definitions.where import can_miss_text, missing_dollar
 from mesh.definitions.where import parse as parse_where
-from mesh.local.errors import Refused
+from mesh.local.errors import MeshError, Refused
 from mesh.local.generated.chain import Chain
 from mesh.local.generated.strong import StrongBoard
 from mesh.local.parsing.durations import Duration
@@ -60,6 +61,7 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, vector_of
+from mesh.local.requests.update_requests import Update, applied
 
 T = TypeVar("T")
 
@@ -396,6 +398,51 @@ class Board:
             key, value, type=type, ttl=ttl, embedding=embedding, keep_embedding=keep_embedding
         )
         return self.write(edits, durable=durable)
+
+    def update(
+        self,
+        key: str,
+        function: Callable[[Any], Any],
+        *,
+        ttl: Duration | UnsetType | None = UNSET,
+        embedding: Vector | UnsetType | None = UNSET,
+    ) -> Any:
+        """Replaces a key's value by what `function` makes of it, and loses no concurrent update.
+
+        For example: ``board.update("stock/apples", lambda count: (count or 0) + 1)``. The electors
+        put the updates of a key in order, so this needs their quorum. In a workflow it takes effect
+        once. A plain `put` takes no part in that order, so there the last writer still wins.
+
+        Args:
+            key: The key of a register.
+            function: Gets the plain value, or None if the key is absent, and returns the new one.
+                It is called again if somebody else has changed the entry first, so it should have
+                no other effect. If it raises, nothing is written. It may be a coroutine function if
+                this call is awaited.
+            ttl: A new time to live, or None to remove the expiry. By default, the expiry stays.
+            embedding: A new embedding, or None to remove it. By default, the embedding stays.
+
+        Returns:
+            What `function` returned in the call that has taken effect.
+
+        Raises:
+            Refused: As for `put`, or ``NoQuorum``, ``WritesMissing``, ``Busy`` or ``Full``, after
+                which nothing has changed. After ``OutcomeUnknown`` or ``Unknown``, the update may
+                have taken effect, or may do so within ten minutes.
+            TypeError: `function` returned None, or a value that cannot be stored.
+        """
+        update = Update(key, ttl, embedding)
+        while True:
+            begun = self._ask(update.begin_asked())
+            try:
+                value = applied(function, begun.value)
+                commit = update.commit_asked(begun, value)
+            except Exception:
+                with suppress(MeshError, OSError):  # Others then wait for a few seconds.
+                    self._ask(update.cancel_asked(begun))
+                raise
+            if self._ask(commit):
+                return value
 
     def put_many(self, values: Mapping[str, Any], *, ttl: Duration | None = None) -> Written:
         """Sets the values of up to 4,096 keys atomically, each as `put` would."""

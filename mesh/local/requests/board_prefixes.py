@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from mesh.definitions.where import InvalidWhere, missing_dollar, parse, plain
 from mesh.local.requests.board_requests import PAGE, BoardAsked, entry_of, page_asked
+from mesh.local.requests.update_requests import UpdateAsked
 
 EXPLAINED = 100
 """So many entries are read to find out why a filter has selected nothing."""
@@ -101,7 +102,9 @@ def deletion_asked(keys: list[str], where: Mapping[str, Any] | None) -> BoardAsk
 
 
 def portion_name(asked: BoardAsked) -> str:
-    """Returns what tells a request of `delete_many` from its others, or "" for its first one."""
+    """Returns what tells a request of `delete_many` or `update` from its others, or ""."""
+    if isinstance(asked, UpdateAsked):
+        return asked.portion
     arguments = asked.arguments
     if asked.verb == "board.scan" and arguments.get("to_delete") and arguments.get("after"):
         place = [arguments["after"]]

@@ -149,7 +149,7 @@ VERBS = (
     Verb(
         "board.write",
         "Change entries.",
-        arguments="edits durability once turn where payer may_drop",
+        arguments="edits durability once turn where payer may_drop update keeps_expiry",
         from_handlers="cause replaces step",
         notes="`edits`, which are applied atomically; `durability` (`process` or `disk`); "
         "optionally `once`, for a [write that counts "
@@ -163,7 +163,9 @@ VERBS = (
         "`submit`, or null) and `ask`, which cover the work that the write starts. The `payer` of "
         "a token's or a handler's write is ignored. If there is a list `may_drop`, only the puts "
         "of its keys remove an embedding. Any other put that would remove one is refused, and so "
-        "is a delete with `guards_embedding`.",
+        "is a delete with `guards_embedding`. With `update`, a ticket from `board.begin-update`, "
+        "the only edit must be a put, which is made unless the entry has changed since. In that "
+        "case `replicated` is null. With `keeps_expiry`, that put keeps the entry's expiry.",
         result='`{"replicated"}`. An edit with `if_selected` is left out unless its entry exists '
         "and passes the request's `where`, and `kept` then counts those that exist and stay. A "
         "put may have `keeps_embedding`, or `is_beside` to add a value to a multivalue. The "
@@ -173,6 +175,30 @@ VERBS = (
         repeats=UNLESS_IT_ADDS,
         board="writes",
         starts="write",
+    ),
+    Verb(
+        "board.begin-update",
+        "Read an entry in order to update it.",
+        arguments="key conflicts",
+        notes="`key`; `conflicts`, how often this [update](../design/blackboard.md#updates) has "
+        "been too late. A token needs the rights to read and to write the key.",
+        result='`{"value", "ticket"}`. The value is null if there is no entry. Other updates of '
+        "the key then wait for a few seconds, until the ticket comes back with a `board.write` or "
+        "a `board.cancel-update`.",
+        senders=Sender.TOKEN | Sender.ANY_WORKER,
+        writes=False,
+        repeats=ALWAYS,
+        board="reads",
+    ),
+    Verb(
+        "board.cancel-update",
+        "Give up an update.",
+        arguments="key update",
+        notes="`key`; `update`, the ticket.",
+        result="Null.",
+        senders=Sender.TOKEN | Sender.ANY_WORKER,
+        writes=False,
+        repeats=ALWAYS,
     ),
     Verb(
         "board.events",

@@ -14,6 +14,7 @@ from mesh.local.requests.board_requests import PAGE, full_prefix, source_of
 from mesh.runtime.access import blobs
 from mesh.runtime.access.requests import Request, busy, forbidden
 from mesh.runtime.access.scopes import scoped
+from mesh.runtime.access.submissions import require_writer
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.board import narrowed, spellings
 from protocols.blackboard.commands import Once
@@ -41,6 +42,7 @@ class _Write(msgspec.Struct):
     once: Once | None = None
     turn: Turn | None = None
     step: bytes = b""
+    update: Any = None
 
 
 def _allowed(request: Request, action: str) -> tuple[str, ...]:
@@ -141,6 +143,16 @@ async def changes(request: Request) -> Any:
             del watches[principal]
 
 
+async def update(request: Request) -> Any:
+    """Pass on the begin or the cancel of an update, if the token may read and write its key."""
+    require_writer(request.grant)
+    allowed, key = _allowed(request, "write"), full_key(request.argument("key", str))
+    if not key.startswith(allowed):
+        raise _outside("write", key, allowed)
+    _require_readable(request, key)
+    return await _read(request)
+
+
 async def write(request: Request, own_turn: Turn | None = None) -> Any:
     """Pass on a write if the token may make all its edits, and otherwise make none."""
     return await request.pass_on(**await admit_write(request, own_turn))
@@ -160,7 +172,8 @@ async def admit_write(request: Request, own_turn: Turn | None = None) -> dict[st
         if not key.startswith(allowed):
             raise _outside("write", key, allowed)
     for edit in asked.edits:
-        if edit.if_selected:  # The answer tells whether the entry passes a filter.
+        # The answer tells whether the entry passes a filter, or has a certain version.
+        if edit.if_selected or asked.update is not None:
             _require_readable(request, full_key(edit.key))
     # A reference to a blob can also be put together as a map, one field at a time.
     values = encode_value([{edit.field: edit.value} for edit in asked.edits])

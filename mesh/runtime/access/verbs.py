@@ -204,6 +204,8 @@ CHECKS: dict[str, Check] = {
     "board.changes": board.changes,
     "board.search": board.search,
     "board.write": board.write,
+    "board.begin-update": board.update,
+    "board.cancel-update": board.update,
     "chain.post": chains.post,
     "chain.wait": chains.wait,
     "chain.cancel": chains.cancel,

@@ -71,7 +71,7 @@ def explore(
     - An inline handler runs in one piece, and so does a step inside a lock's ``with`` block.
     - No fault strikes a tool that runs at its provider. A tool of an MCP server, or a node that is
       a ``Runnable`` instead of a function, is struck only after it has run, and not by ``error``.
-    - Within one attempt, only votes, published events and requests to the strong board are
+    - Within one attempt, only votes, published events, updates and requests to the strong board are
       overtaken by later requests. A real peer also takes the others in order.
 
     Args:

@@ -8,4 +8,5 @@ Read the files in this order:
 4. `turns`, `attempts` and `write_backs` keep a delayed write from replacing a newer one.
 5. `policies` restricts the writes under a prefix, and `expired_bytes` helps to enforce its quota.
 6. `former_writers` lists the peers whose writes a restore has signed again.
+7. `staged_updates` holds the new values of updates until the electors have agreed on them.
 """

@@ -2,7 +2,7 @@
 
 Read the files in this order:
 
-1. `edits` turns a client's request into ops.
+1. `edits` turns a client's request into ops, and `update_ops` does so for the parts of an update.
 2. `local_writes` numbers, signs and journals those ops, and `pushes` sends them to the members.
    Concurrent requests share an `open_segment` until then.
 3. `remote_writes` verifies and stores the ops that members send, and detects forks.

@@ -222,7 +222,9 @@ class OpBuilder:
             for op in self._shown_in(key, type_, field)
         )
 
-    def add_receipts(self, once: Once, added: list[tuple[int, Edit, Op]]) -> None:
+    def add_receipts(
+        self, once: Once, added: list[tuple[int, Edit, Op]], remembered_ms: int = REMEMBERED_MS
+    ) -> None:
         """Append a receipt op for each addition in `added`, given as (index, edit, op).
 
         A write without additions gets one receipt for all its edits. The receipts of the write
@@ -230,7 +232,7 @@ class OpBuilder:
         """
         settled = self._replica.receipts.only_try(digest_of(once.settled))
         spare = [op for op in settled if op.chain == (self._writer, self._generation)]
-        write, ends_ms = digest_of(once.id), once.begun_ms + REMEMBERED_MS
+        write, ends_ms = digest_of(once.id), once.begun_ms + remembered_ms
         receipts = []
         for index, edit, op in added:
             amount = 0 if op.type == LOG else msgspec.msgpack.decode(edit.value)
@@ -240,7 +242,7 @@ class OpBuilder:
             )  # fmt: skip
             receipts.append(receipt)
         if not added:
-            ends_ms = self._wall_ms + REMEMBERED_MS
+            ends_ms = self._wall_ms + remembered_ms
             receipts.append(
                 Receipt(write, 0, once.attempt, "", "", bytes(TALLY_BYTES), 0, 0, self._wall_ms)
             )

@@ -59,6 +59,7 @@ from protocols.blackboard.writes.open_segment import OpenSegment, Share
 from protocols.blackboard.writes.pushes import Pushes
 from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.restart_check import RestartCheck
+from protocols.blackboard.writes.update_ops import update_ops
 from protocols.board_view import SeenVersion
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -237,7 +238,7 @@ class LocalWrites:
                 "writes: try again shortly",
                 retry_after_ns=max(1, ready_at - now.monotonic_ns),
             )
-        if not 0 < len(command.edits) <= EDITS_LIMIT:
+        if not 0 < len(command.edits) <= EDITS_LIMIT and command.update is None:
             raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
         if self._unanswered >= WRITES_WAITING_LIMIT:
             raise Refused(
@@ -248,6 +249,9 @@ class LocalWrites:
             )
         store, me = self._store, self._keyring.peer
         wall_ms = now.wall_ns // MILLISECOND_NS
+        if command.update is not None:
+            self._write_update(command, wall_ms, now)
+            return
         once, replaces, turn = command.once, command.replaces, command.turn
         if once is not None:
             if (receipt := self._earlier_try(command, once, wall_ms)) is not None:
@@ -291,6 +295,20 @@ class LocalWrites:
             and self._quota.admits_any(segment.size + SEGMENT_BYTES_LIMIT)
         ):
             self.close(now)
+
+    def _write_update(self, command: WriteBoard, wall_ms: int, now: Now) -> None:
+        """Stage, publish or discard an update, in a segment of its own."""
+        self._require_chain()
+        generation, first = self._next_dot(now)
+        dot = self._keyring.peer, generation, first
+        ops, staged = update_ops(self._store.replica, command, dot, wall_ms, self._policies)
+        if staged:
+            self._admit(staged)
+        self._admit(ops)
+        self.open = OpenSegment(generation, now.monotonic_ns)
+        self.open.add(command, ops, 0)
+        self._unanswered += 1
+        self.close(now)
 
     def close(self, now: Now) -> None:
         """Sign, journal, apply and push the open segment, if there is one."""

@@ -88,6 +88,8 @@ class OpenSegment:
         Raises:
             Refused: BadKey.
         """
+        if command.update is not None:
+            return True
         once, replaces = command.once, command.replaces
         if once is not None and not self._identities.isdisjoint((once.id, once.settled)):
             return True

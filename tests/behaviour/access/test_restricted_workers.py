@@ -59,6 +59,8 @@ VERBS = {
     "board.changes": ({"prefix": "hr/"}, "--board-read"),
     "board.search": ({"text": "salary"}, "--board-read"),
     "board.write": ({"edits": [{"key": "hr/1", "action": "delete"}]}, "--board-write"),
+    "board.begin-update": ({"key": "hr/1"}, "--board-write"),
+    "board.cancel-update": ({"key": "hr/1"}, "--board-write"),
     "publish": ({"topic": "orders", "events": []}, "--topics orders"),
     "contribute": ({"name": "risk", "value": 1}, "only for the entry of its own reaction"),
     "decide": ({"skill": "judge"}, "--calls judge"),

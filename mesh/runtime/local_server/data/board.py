@@ -30,6 +30,7 @@ from mesh.local.requests.embedding import packed
 from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data import updates
 from mesh.runtime.local_server.data.claims import Claims
 from mesh.runtime.local_server.data.strong import StrongService
 from mesh.runtime.local_server.sessions import SESSION
@@ -38,8 +39,15 @@ from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
 from protocols.blackboard.commands import CloseSegment, CopyUsed, Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged
-from protocols.blackboard.key_versions import KeyVersions
-from protocols.blackboard.keys import DEFAULT_SPACE, LOG, MULTIVALUE, PHEROMONE, SET, full_key
+from protocols.blackboard.keys import (
+    DEFAULT_SPACE,
+    LOG,
+    MULTIVALUE,
+    PHEROMONE,
+    REGISTER,
+    SET,
+    full_key,
+)
 from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.values.attempts import REMOVING, REPLACING, superseded
 from protocols.blackboard.values.crdts import Entry
@@ -48,6 +56,7 @@ from protocols.blackboard.values.write_backs import UNCLAIMED, YIELDED
 from protocols.blackboard.writes.edits import make_ops
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.blackboard.writes.pushes import Pushes
+from protocols.blackboard.writes.update_ops import require_register
 from protocols.board_view import Extent, SeenVersion
 from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
@@ -80,16 +89,12 @@ WAIT_LIMIT_MS = 60_000
 MICRO = 1_000_000
 
 
-class Board(Protocol):
+class Board(updates.Board, Protocol):
     """The part of the blackboard's interface that `BoardService` uses."""
 
     @property
     def catch_up(self) -> BoardCopy:
         """The state of this peer's copy, which says which writes it has received."""
-
-    @property
-    def key_versions(self) -> KeyVersions:
-        """The reader of single keys' versions, which tells whether an entry has changed."""
 
     @property
     def pushes(self) -> Pushes:
@@ -217,6 +222,18 @@ class _Write(msgspec.Struct):
     step: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)] = b""
     where: Any = None
     may_drop: frozenset[str] | None = None
+    update: updates.Ticket | None = None
+    keeps_expiry: bool = False
+
+
+class _BeginUpdate(msgspec.Struct):
+    key: str
+    conflicts: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+class _CancelUpdate(msgspec.Struct):
+    key: str
+    update: updates.Ticket
 
 
 class _Waiting:
@@ -253,6 +270,9 @@ class BoardService:
         self._changed = self._waits.event()
         self.vectors = VectorWaits(driver, board.catch_up, self._waits)
         self._strong = StrongService(driver, self.vectors, self._waits)
+        self._updates = updates.UpdateService(
+            board, self._strong, self.vectors, self._waits, self._write_part, self._closed_ms
+        )
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Returns the handlers of this service's requests, by verb."""
@@ -263,6 +283,8 @@ class BoardService:
             "board.scan": self.scan,
             "board.write": self.write,
             "board.changes": self.changes,
+            "board.begin-update": self.begin_update,
+            "board.cancel-update": self.cancel_update,
             "strong": self._strong.put_in_order,
         }
 
@@ -398,6 +420,8 @@ class BoardService:
         yields to a rival or to a newer edit, it is dropped, and ``replicated`` is None.
         """
         wanted = checked(arguments, _Write)
+        if wanted.update is not None:
+            return await self._commit_update(wanted, wanted.update)
         write = self._write_selected if any(it.if_selected for it in wanted.edits) else self._write
         seen, claims = wanted.replaces, self._claims
         while seen and claims and (claimant := claims.claimant(seen.key, wanted.cause)):
@@ -420,6 +444,53 @@ class BoardService:
             if verdict == "claimed":
                 break
         return await write(wanted, False)
+
+    async def begin_update(self, arguments: Any) -> dict[str, Any]:
+        """Return a key's value after all committed updates, with the ticket for the next one."""
+        wanted = checked(arguments, _BeginUpdate)
+        key = full_key(self._spelled(wanted.key))
+        ticket = await self._updates.begin(key, wanted.conflicts)
+        if (entry := self._board.read(key, ticket.read_ms)) is None:
+            return {"value": None, "ticket": ticket}
+        if entry.type != REGISTER:
+            await self._updates.release(key, ticket.token)
+            require_register(key, entry.type)
+        return {"value": msgspec.Raw(entry.value), "ticket": ticket}
+
+    async def cancel_update(self, arguments: Any) -> None:
+        """Let the next update of a key begin, because the sender has nothing to write."""
+        wanted = checked(arguments, _CancelUpdate)
+        await self._updates.release(full_key(self._spelled(wanted.key)), wanted.update.token)
+
+    async def _commit_update(self, wanted: _Write, ticket: updates.Ticket) -> dict[str, Any]:
+        if [edit.action for edit in wanted.edits] != ["put"]:
+            raise Refused("InvalidInput", "a write with `update` must have exactly one put")
+        key = full_key(self._spelled(wanted.edits[0].key))
+        edit, session = _edit(wanted.edits[0], key, self._wall_ms()), SESSION.get()
+        cause = stamped(
+            wanted.cause, self._board.catch_up.seen, session.vector, session.for_write()
+        )
+        write = WriteBoard(0, (edit,), once=wanted.once, cause=cause, turn=wanted.turn)
+        is_done = await self._updates.commit(key, ticket, write, wanted.keeps_expiry)
+        return {"replicated": is_done or None}
+
+    async def _write_part(self, command: WriteBoard) -> BoardWritten:
+        """Make one of an update's writes, none of which yields."""
+        self._number += 1
+        number = self._number
+        waiting = self._waiting[number] = _Waiting(self._waits.event())
+        try:
+            self._driver.submit(msgspec.structs.replace(command, request=number))
+            self._driver.flush()
+            await waiting.done.wait()
+        finally:
+            del self._waiting[number]
+        assert waiting.written is not None, "it is set before the event"
+        return waiting.written
+
+    def _closed_ms(self) -> int:
+        self._close_segment()
+        return self._wall_ms()
 
     async def _yield(self, wanted: _Write, key: str) -> dict[str, Any]:
         """Leaves an entry to a rival. A delete by a filter still takes the other entries."""

@@ -122,7 +122,7 @@ class StrongService:
         """
         asked = checked(arguments, _Asked)
         began = self._waits.time()
-        done = await self._commit(self._with_vectors(_actions_of(asked)))
+        done = await self.commit(self._with_vectors(_actions_of(asked)))
         if any(result.reason == UNKNOWN for result in done.results):
             raise Refused(
                 "Unknown",
@@ -153,10 +153,10 @@ class StrongService:
                 SESSION.get().add(result.vector)
         with suppress(Refused):  # The leases then expire.
             for release in unwanted:  # One request has no room for all their vectors.
-                await self._commit((release,))
+                await self.commit((release,))
         return answers
 
-    async def _commit(self, actions: tuple[Action, ...]) -> PutInOrderDone:
+    async def commit(self, actions: tuple[Action, ...]) -> PutInOrderDone:
         """Wait until the electors have ordered some actions, or raise as `_give_up` does."""
         self._number += 1
         command = PutInOrder(self._number, actions)

@@ -40,6 +40,7 @@ from mesh.runtime.local_server.search.service import InlineSearch
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Slots, Waits
+from protocols.blackboard import update_order
 from protocols.blackboard.log.partial_groups import Group
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
@@ -195,7 +196,8 @@ class InlineSql:
                 f"one of {', '.join(sorted(map(self._views.name_of, electors)))}, or read single "
                 "keys with `board.strong.get` and pass them as parameters",
             )
-        return self._core.log.strong_keys()
+        keys = self._core.log.strong_keys()
+        return {key: keys[key] for key in keys if not key.startswith(update_order.PREFIX)}
 
     async def _read(self, statement: _Statement, reader: int, seconds: float | None) -> Rows:
         question = statement.question

@@ -1,0 +1,106 @@
+"""The requests of `board.update`: one reads the entry, and one writes what its function returns."""
+
+from collections.abc import Awaitable, Callable
+from inspect import isawaitable, iscoroutine
+from typing import Any, NamedTuple
+
+from msgspec import UNSET, UnsetType
+
+from mesh.local.errors import Refused
+from mesh.local.parsing.durations import Duration
+from mesh.local.requests.board_requests import BoardAsked, Edits, full_prefix
+from mesh.local.requests.embedding import Vector
+
+BEGIN, CANCEL = "board.begin-update", "board.cancel-update"
+TRIES_LIMIT = 32
+
+
+class Begun(NamedTuple):
+    """The value that an update has read, or None, and the ticket that goes with the new value."""
+
+    value: Any
+    ticket: list[Any]
+
+
+class UpdateAsked(BoardAsked, frozen=True, kw_only=True):
+    """A request of an update. `portion` tells it from the others, if its step has a name."""
+
+    portion: str
+
+
+class Update:
+    """Makes the requests of one update, try by try."""
+
+    def __init__(
+        self, key: str, ttl: Duration | UnsetType | None, embedding: Vector | UnsetType | None
+    ) -> None:
+        """Raises `ValueError` if `ttl` or `embedding` is not valid."""
+        self._key = key
+        self._keeps_expiry = ttl is UNSET
+        self._options: dict[str, Any] = {
+            "ttl": None if ttl is UNSET else ttl,
+            "embedding": embedding,
+            "keep_embedding": embedding is UNSET,
+        }
+        self._tries = 0
+        Edits().put(key, None, **self._options)
+
+    def begin_asked(self) -> BoardAsked:
+        """Return the request that gives a `Begun`.
+
+        Raises:
+            Refused: The update has been tried too often.
+        """
+        if self._tries >= TRIES_LIMIT:
+            raise Refused(
+                "Busy",
+                f"{full_prefix(self._key)} was not updated, because others have changed it first "
+                f"{TRIES_LIMIT} times: make the function quicker, and let all writers use `update`",
+            )
+        arguments = {"key": self._key, "conflicts": self._tries}
+        self._tries += 1
+        return UpdateAsked(
+            BEGIN, arguments, lambda told: Begun(told["value"], told["ticket"]),
+            portion=f"read-{self._tries}" if self._tries > 1 else "",
+        )  # fmt: skip
+
+    def commit_asked(self, begun: Begun, value: Any) -> BoardAsked:
+        """Return the request that writes a new value, which gives False if it came too late.
+
+        Raises:
+            TypeError: The value is None, or cannot be stored.
+        """
+        if value is None:
+            raise TypeError(
+                f"{full_prefix(self._key)} was not updated, because the function returned None: "
+                "return the new value, even if you have changed it in place, or use `delete`"
+            )
+        put = Edits().put(self._key, value, **self._options).asked(durable=True)
+        arguments = put.arguments | {"update": begun.ticket, "keeps_expiry": self._keeps_expiry}
+        return UpdateAsked(
+            put.verb, arguments, lambda told: told["replicated"] is not None,
+            portion=f"write-{self._tries}",
+        )  # fmt: skip
+
+    def cancel_asked(self, begun: Begun) -> BoardAsked:
+        """Return the request that lets other updates go ahead, when there is nothing to write."""
+        arguments = {"key": self._key, "update": begun.ticket}
+        return UpdateAsked(CANCEL, arguments, lambda _: None, portion=f"cancel-{self._tries}")
+
+
+def applied(function: Callable[[Any], Any], value: Any) -> Any:
+    """Return what an update's function makes of a value.
+
+    Raises:
+        TypeError: It is a coroutine function.
+    """
+    if iscoroutine(new := function(value)):
+        new.close()
+        raise TypeError("a blocking update cannot await its function: pass a plain function")
+    return new
+
+
+async def async_applied(function: Callable[[Any], Any | Awaitable[Any]], value: Any) -> Any:
+    """As `applied`, but the function may be a coroutine function."""
+    new = function(value)
+    return await new if isawaitable(new) else new
