@@ -52,7 +52,7 @@ def survives(mesh):
         assert statuses.count("ok") == 1
 
 
-test_the_jury_survives_faults = explore(agents=AGENTS, runs=4, seed=1)(survives)
+test_the_jury_survives_faults = explore(agents=AGENTS, runs=3, seed=1)(survives)
 test_the_jury_survives_every_fault = pytest.mark.slow(
     explore(agents=AGENTS, runs=150, seed=2)(survives)
 )

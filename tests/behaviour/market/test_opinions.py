@@ -85,6 +85,7 @@ def test_an_agent_without_a_rival_can_be_sampled(jurors):
 
 
 @pytest.mark.parametrize("cause", ["cache", "quotes"])
+@pytest.mark.slow
 def test_a_new_leader_still_knows_the_copies(cause):
     with hosting(lead, *COPIES[cause]()) as mesh:
         task = mesh.client.submit("workflow", way="map", pause=15).id

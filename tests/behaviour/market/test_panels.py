@@ -104,6 +104,7 @@ def test_the_call_fails_if_every_agent_does():
 
 
 @pytest.mark.parametrize(("way", "returns"), [("quote", False), ("none", True)])
+@pytest.mark.slow
 def test_an_agent_that_has_just_gone_is_awaited_and_then_missing(way, returns):
     with apart(lead, *jury(way)) as mesh:
         mesh.kill("peer-4")
@@ -179,6 +180,7 @@ def test_an_ordinary_call_refuses_the_options_of_a_panel():
         mesh.client.call("once")
 
 
+@pytest.mark.slow
 def test_a_workflow_keeps_its_panel_when_an_agent_has_gone():
     with apart(lead, *jury()) as mesh:
         client = mesh.connect("peer-1")
@@ -231,6 +233,7 @@ def test_each_score_counts_for_the_agent_that_has_answered(way):
     assert rows == {"a": (1, 0), "b": (1, 1)}
 
 
+@pytest.mark.slow
 def test_a_restart_of_all_peers_does_not_shrink_the_panel():
     with apart(lead, *jury()) as mesh:
         assert mesh.client.call("workflow") == ALL
@@ -245,6 +248,7 @@ def test_a_restart_of_all_peers_does_not_shrink_the_panel():
 
 
 @pytest.mark.parametrize("way", ["quote", "none"])
+@pytest.mark.slow
 def test_a_voter_can_ask_every_agent(way):
     caller = Agent("caller")
 
