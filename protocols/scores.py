@@ -24,14 +24,23 @@ def score_of(
     delay_us: int = 0,
     usd_us: int = 0,
     error_us: int = -1,
+    failing: int = 0,
 ) -> int:
     """Return the score of a bid. All numbers but the times are millionths.
 
     `multiplier` corrects the expected time, and `correction` the confidence. `usd_us` is the
     time that its dollars are worth. Unless `error_us` gives the price of a wrong answer, that is
-    taken to be the price of trying again.
+    taken to be the price of trying again. `failing` is the chance of an attempt without a result,
+    where that costs only another attempt and does not count as a wrong answer.
     """
     expected = expected_us * multiplier // MILLION + delay_us + cost + usd_us
     if error_us >= 0:
-        return expected + error_us * max(0, MILLION - confidence * correction // MILLION) // MILLION
+        attempts_us = expected * MILLION // max(MILLION - failing, CONFIDENCE_FLOOR)
+        return attempts_us + errors_us(confidence, correction, error_us, failing)
     return expected * MILLION // max(confidence * correction // MILLION, CONFIDENCE_FLOOR)
+
+
+def errors_us(confidence: int, correction: int, error_us: int, failing: int) -> int:
+    """Return the part of a score that is the expected cost of a wrong answer."""
+    right = confidence * correction // max(MILLION - failing, 1)
+    return error_us * max(0, MILLION - right) // MILLION

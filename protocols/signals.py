@@ -489,6 +489,8 @@ class CapacityChanged(msgspec.Struct, frozen=True, tag="tasks.capacity-changed")
     group: Group = None
     by_agent: tuple[tuple[Labels, int], ...] = ()
     """If its agents differ in their labels, those that each one lacks, and its slots."""
+    agents: tuple[Seller, ...] = ()
+    """If several agents share the slots, each one's as a seller without a price."""
 
 
 class CompletionObserved(msgspec.Struct, frozen=True, tag="tasks.completion-observed"):

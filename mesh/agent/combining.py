@@ -80,8 +80,8 @@ class Vote(msgspec.Struct, frozen=True):
         weigh: How votes are weighted. By default they count equally. ``confidence`` uses each
             answer's confidence, and ``record`` uses how often its author's answers have won before.
             ``feedback`` uses the scores that `Context.feedback` has given the author, which is a
-            skill that is placed by bids, or an agent that bids. Both start at a half. Under a
-            restricted worker token, an author must be a skill that the token may call.
+            skill whose agents bid or are several, or one of those agents. Both start at a half.
+            Under a restricted worker token, an author must be a skill that the token may call.
         of: The name under which ``record`` stores its counts, below ``records/`` on the blackboard.
         on: The top-level field by which answers that are objects are compared. Its value is the
             choice, and the tally keeps the whole answers. An answer without it is a missing member,

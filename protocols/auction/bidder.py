@@ -196,6 +196,9 @@ class Bidder:
             hosted = self.supply.add(command.skill, command.version, command.group)
         self._reduce_promised(hosted, command.slots)
         hosted.slots, hosted.by_agent = command.slots, command.by_agent
+        if hosted.agents != command.agents:
+            hosted.agents = command.agents
+            self._forfeit_gone_sellers(hosted)
         if not hosted.slots:
             self._drop_bids_for(hosted)
             self.supply.withdraw(hosted)
@@ -215,13 +218,16 @@ class Bidder:
         elif hosted := self.supply.exact(command.skill, command.version, command.group):
             hosted.prices = command.prices
         if hosted is not None:
-            gone = hosted.sold.keys() - {seller.name for seller in hosted.sellers if seller.slots}
-            for grant in self.grants if gone else ():
-                if grant.hosted is hosted and grant.seller in gone:
-                    lost = self.grants.keep(grant, 0)
-                    self._forfeit(grant.issuer, grant.lot, lost, "its seller is gone", 0)
+            self._forfeit_gone_sellers(hosted)
             self._waiting.tell(now.monotonic_ns)
         self._lists.changed(command.skill, command.version, now.monotonic_ns)
+
+    def _forfeit_gone_sellers(self, hosted: HostedSkill) -> None:
+        gone = hosted.sold.keys() - {seller.name for seller in hosted.sellers if seller.slots}
+        for grant in self.grants if gone else ():
+            if grant.hosted is hosted and grant.seller in gone:
+                lost = self.grants.keep(grant, 0)
+                self._forfeit(grant.issuer, grant.lot, lost, "its seller is gone", 0)
 
     def on_ask_prices(self, link: bytes, message: messages.AskPrices, now: Now) -> None:
         """Send an issuer the standing prices of a skill, and subscribe it to changes."""

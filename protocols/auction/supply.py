@@ -83,10 +83,11 @@ class HostedSkill:
         price: the price that the skill's agent states, if any.
         prices: the prices that the group's remote workers state instead, the cheapest first.
         sold: the granted and reserved slots of each seller that was on a shortlist.
-        by_agent: as in `CapacityChanged`.
+        by_agent, agents: as in `CapacityChanged`.
     """
 
     __slots__ = (
+        "agents",
         "by_agent",
         "direct",
         "granted",
@@ -120,6 +121,7 @@ class HostedSkill:
         self.waiting_priority: int | None = None
         self.sold: dict[str, int] = {}
         self.by_agent: tuple[tuple[Labels, int], ...] = ()
+        self.agents: tuple[Seller, ...] = ()
 
     @property
     def unpromised(self) -> int:
@@ -140,6 +142,8 @@ class HostedSkill:
     @property
     def sellers(self) -> tuple[Seller, ...]:
         """The skill's slots as sellers, each with one standing price, the cheapest first."""
+        if self.agents and not (self.is_priced or self.price.sellers or self.price.is_unknown):
+            return self.agents
         if self.group is None and not self.price.sellers:
             own = self.price
             price = (own.duration_us, own.cost, own.confidence, own.is_unknown)
@@ -428,6 +432,7 @@ class Grants:
 
     def _report(self, grant: Grant) -> None:
         hosted = grant.hosted
+        has_sellers = hosted.prices or hosted.price.sellers or hosted.agents
         self._outbox.emit(
             SlotsGranted(
                 grant.lot,
@@ -436,7 +441,7 @@ class Grants:
                 hosted.version,
                 grant.slots,
                 hosted.group,
-                (grant.seller or "") if hosted.prices or hosted.price.sellers else "",
+                (grant.seller or "") if has_sellers else "",
                 is_priced=grant.seller is not None,
             )
         )

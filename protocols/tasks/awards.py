@@ -40,6 +40,8 @@ class ScoredBid(msgspec.Struct, frozen=True, array_like=True):
         record: The name of its agent's record, or "" if no record was consulted.
         usd: The billionths of a dollar that it quoted, which were corrected to `expected_usd`.
         bonus: What its confidence was raised by, so that it would be tried.
+        error_us: The time that a wrong answer is worth, or -1. `error_usd` is the same in
+            billionths of a dollar. It `is_error_assumed` if nobody has stated it.
     """
 
     peer: str
@@ -61,6 +63,9 @@ class ScoredBid(msgspec.Struct, frozen=True, array_like=True):
     usd_us: int = 0
     error_us: int = -1
     bonus: int = 0
+    error_usd: int = 0
+    is_error_assumed: bool = False
+    failing: int = 0
 
     @property
     def name(self) -> str:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Annotated
+from zlib import crc32
 
 import msgspec
 
@@ -105,6 +106,9 @@ class SlotGroup(msgspec.Struct, frozen=True):
     """For an agent that quotes, these four are as in `PlainAgent`."""
 
 
+UNPRICED_SELLER = "agent-"
+
+
 class PlainAgent(msgspec.Struct, frozen=True):
     """An agent that hosts a skill without a quote handler, and the slot group that it is in.
 
@@ -132,6 +136,11 @@ class PlainAgent(msgspec.Struct, frozen=True):
     def id(self) -> str:
         """The id that distinguishes this agent in its group: its name and declared labels."""
         return agent_id(self.name, self.declared)
+
+    @property
+    def unpriced_seller(self) -> str:
+        """The name of its slots in price lists while no agent of its group states a price."""
+        return f"{UNPRICED_SELLER}{crc32(ascii(self.id).encode()):x}"
 
 
 def agent_id(name: str, declared: Labels) -> str:
@@ -194,6 +203,7 @@ class KnownSkill:
         "queue_age_ms",
         "reactions",
         "retention_ms",
+        "retries_errors",
         "siblings",
         "spec",
         "states_retries",
@@ -222,6 +232,7 @@ class KnownSkill:
         self.retention_ms = _duration_of(parsed, "retention_ms")
         self.queue_age_ms = _duration_of(parsed, "queue_age_ms")
         self.worth = _worth_of(parsed)
+        self.retries_errors = _is_set(parsed, "retries_errors")
         self.strict = _stated(parsed, "strict")
         self.states_retries = _is_set(parsed, STATED_RETRIES)
         self.wants_index = _is_set(parsed, INDEX_TEXT)

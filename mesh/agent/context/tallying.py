@@ -233,7 +233,7 @@ async def _by_feedback(ctx: Caller, votes: list[Answer]) -> list[float]:
     if names and not scores:
         ctx._warn(  # noqa: SLF001
             "a vote by feedback has counted all answers equally, because none of their authors has "
-            "a score: ctx.feedback counts only for skills that are placed by bids"
+            "a score: ctx.feedback counts only for skills that have bids or several agents"
         )
     return [_chance(*scores.get(each.by, (0, 0))) for each in votes]
 

@@ -491,7 +491,9 @@ class Agent:
                 ``fallback=True`` lets a workflow that has failed after an effect run its undo
                 steps, and begin again at the next bidder. A plain skill goes there in any case.
                 ``usd_per_second`` and ``usd_per_error`` are what a second and a wrong answer are
-                worth in dollars when bids are compared. A second is worth $0.001 by default.
+                worth in dollars when bids are compared. A second is worth $0.001 by default, and a
+                wrong answer 50 times the lowest price once results are scored. ``"retry"`` says
+                that a wrong answer is always noticed, and costs only another try.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.
@@ -1145,7 +1147,9 @@ def _terms_of(bounds: Bounds) -> dict[str, Any]:
             terms[name] = True
     if age := _duration("max_queue_age", bounds.get("max_queue_age")):
         terms["queue_age_ms"] = milliseconds(age)
-    if worth := worth_of(bounds.get("usd_per_second"), bounds.get("usd_per_error")):
+    if (error := bounds.get("usd_per_error")) == "retry":
+        terms["retries_errors"], error = True, None
+    if worth := worth_of(bounds.get("usd_per_second"), error):
         terms["worth"] = [worth.get("usd_per_second"), worth.get("usd_per_error")]
     return terms
 

@@ -6,7 +6,7 @@ Options that are passed on are the keys of a `TypedDict`: `HandlerOptions` for d
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypedDict
+from typing import Any, Literal, TypedDict
 
 from mesh.local.options import Backoff
 from mesh.local.parsing.durations import Duration
@@ -32,7 +32,7 @@ class Bounds(TypedDict, total=False):
     max_queue_age: Duration | None
     fallback: bool
     usd_per_second: float | None
-    usd_per_error: float | None
+    usd_per_error: float | Literal["retry"] | None
 
 
 class HandlerOptions(Bounds, total=False):

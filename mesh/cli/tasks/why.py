@@ -103,6 +103,8 @@ def task_lines(story: dict[str, Any]) -> list[str]:
 
 def _lot_lines(lot: dict[str, Any], begin: float) -> list[str]:
     """Compare the agents by their best bids, and then list their other hosts."""
+    from mesh.local.wording.bids import error_cost_of
+
     lines = [
         f"  {_since(begin, lot['opened'])}  lot {lot['lot']} opened for {lot['units']} slots; "
         f"{lot['awarded']} awarded at {_since(begin, lot['cleared']).strip()}"
@@ -112,7 +114,7 @@ def _lot_lines(lot: dict[str, Any], begin: float) -> list[str]:
     further = [place for agent in lot.get("agents", ()) for place in agent["bids"][1:]]
     bids = [_bid_line(bid) for bid in lot["bids"]]
     told = [line for place, line in enumerate(bids) if place not in further]
-    told += filter(None, [lot.get("reason")])
+    told += filter(None, [lot.get("reason"), error_cost_of(lot)])
     if further:
         told += ["the same agents at other hosts:", *(f"  {bids[place]}" for place in further)]
     if lot.get("is_full"):

@@ -35,8 +35,8 @@ class AsyncMarketCalls(AsyncRequests):
         Returns:
             The ``task``, its ``skill``, the ``score`` and this source's ``previous`` one, and the
             ``agent`` and ``category`` whose record counts it. For a result that the cache or a
-            workflow has passed on, the task is the one that a bid has placed. The agent is None if
-            no bid has had a part in the result. The score is then only stored.
+            workflow has passed on, the task is the one that computed it. The agent is None if
+            it has made no bid and has no rival. The score is then only stored.
 
         Raises:
             Refused: ``UnknownTask``, ``UnknownEntry``, or ``NoResult`` if the task has failed or

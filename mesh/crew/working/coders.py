@@ -36,9 +36,11 @@ def coder(
     command.runner.prepare()
     timeout_s = command.timeout_s * (PARTS if command.hooks else 2) + SLACK_S
 
+    # A bad change is caught before it lands. A higher cost would idle an agent after one setback.
     @agent.skill(
-        name=names.skill("code"), slots=command.settings.slots, timeout=timeout_s, **command.options
-    )
+        name=names.skill("code"), slots=command.settings.slots, timeout=timeout_s,
+        usd_per_error="retry", **command.options,
+    )  # fmt: skip
     def code(ctx: Context, assignment: Assignment, avoided: list[str], only: str) -> Returned:
         """Works on one item of a backlog, and returns the change."""
         ctx.progress(0, name)

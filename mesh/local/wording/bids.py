@@ -32,5 +32,15 @@ def figures_of(bid: dict[str, Any]) -> dict[str, str]:
     return figures
 
 
+def error_cost_of(award: dict[str, Any]) -> str:
+    """Return what a wrong answer was taken to cost in an auction, or "" if it had no such cost."""
+    if "usd_per_error" not in award:
+        return ""
+    cost = f"{usd_text(award['usd_per_error'])} (a score of {award['seconds_per_error']:.4g})"
+    if award["is_error_assumed"]:
+        return f"an error is taken to cost {cost}, since no usd_per_error is stated"
+    return f"an error costs {cost}, as usd_per_error states"
+
+
 def _corrected(factor: float) -> str:
     return "" if round(factor, 2) == 1 else f" (corrected × {factor:.2f})"

@@ -10,7 +10,7 @@ from nicegui import ui
 
 from mesh.local.requests.streams import PARTS, Restart, StreamReader
 from mesh.local.values.sensitive import MASK
-from mesh.local.wording.bids import bidder_of, figures_of
+from mesh.local.wording.bids import bidder_of, error_cost_of, figures_of
 from mesh.web.callers import sees_everything
 from mesh.web.fields import fields_of
 from mesh.web.forms import Submitter, confirm, dialog, form
@@ -274,6 +274,7 @@ def _bids(attempt: dict[str, Any]) -> Iterator[Row]:
     award, number = attempt.get("award") or {}, attempt["attempt"]
     for rank, bid in enumerate(award.get("bids", ())):
         figures = figures_of(bid)
+        reason = "; ".join(filter(None, (award["reason"], error_cost_of(award))))
         score = figures.pop("score", "")
         yield (
             f"{number}-{rank}",
@@ -281,7 +282,7 @@ def _bids(attempt: dict[str, Any]) -> Iterator[Row]:
                 {"text": line(bidder_of(bid)), "note": ", ".join(map(" ".join, figures.items()))},
                 {
                     "text": line(f"attempt {number}: {bid['outcome']}"),
-                    "note": "" if rank else award["reason"],
+                    "note": "" if rank else reason,
                 },
                 score,
             ),

@@ -4,12 +4,14 @@ The pool is given a `Tiers` for the task at the head of its queue. It fills only
 ranking's shortlist, and the auction buys no others. So a changed price applies to the very next
 task, also in slots that are already held. See docs/design/market.md#standing-prices.
 
-A *seller* is a set of slots with one price: an agent file of a peer, or a remote worker.
+A *seller* is a set of slots with one price: an agent file of a peer, or a remote worker. Agents
+without a price are sellers too, and are ranked in this way once their results are scored.
 
 1. While the leader has tasks, it asks the hosts for their sellers once a second, and they report
    changes at once.
 2. It ranks the sellers for the first task of the queue. It leaves out those beyond the caller's
-   limits, and puts last those at which the task has failed.
+   limits, and puts last those at which the task has failed. While another agent can be tried, that
+   goes for all sellers of an agent that has failed.
 3. Sellers whose scores are within an eighth, or differ only in measured speed, form a *tier*. The
    best tier is the *shortlist*, and only its sellers are invited and given tasks. So a changed
    price applies to the next task, even under a running lease.
@@ -92,6 +94,8 @@ class StandingPrices(TimedPart):
         """Discard the rankings by price, and have the waiting pools' tasks placed again."""
         for market in self._book.markets.values():
             market.revision += 1
+        for pool in self._pools.all():
+            pool.rivals = None
         self._waits = {pool: wait for pool, wait in self._waits.items() if len(pool.queue)}
         for pool in self._waits:
             self._pools.touch(pool)
@@ -100,13 +104,14 @@ class StandingPrices(TimedPart):
         """Send a pool's queued tasks to the hosts with the best standing prices.
 
         Return False, and send nothing, if the pool is not placed by prices, for example because no
-        host states a price and no caller limits the bids.
+        host states a price, no caller limits the bids, and no scores tell its agents apart.
         """
-        if not (self._book.markets or pool.band) or pool.has_no_lots:
+        if not (self._book.markets or pool.band or pool.rivals != ()) or pool.has_no_lots:
             return False
         skill = (pool.skill, pool.version)
-        market = self._book.market(skill) if pool.band else self._book.markets.get(skill)
-        if market is None or not (market.is_priced or pool.band):
+        is_ranked = pool.band or self._book.has_scored_rivals(pool, now)
+        market = self._book.market(skill) if is_ranked else self._book.markets.get(skill)
+        if market is None or not (market.is_priced or is_ranked):
             if pool.ranking is not None:
                 self._waits.pop(pool, None)
                 self._pools.drop_ranking(pool, now.monotonic_ns)

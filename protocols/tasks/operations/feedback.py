@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.scores import MILLION
 from protocols.tasks.awards import Claim
 from protocols.tasks.bounds import Score
 from protocols.tasks.causes import decode_cause, owner_in
@@ -39,7 +40,7 @@ from protocols.tasks.state.bills import is_voting
 from protocols.tasks.state.cache_keys import kept_key, key_of
 from protocols.tasks.state.effects import has_voted
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import DONE, REFUSED, Attempt, Task, steps_of
+from protocols.tasks.state.task import DONE, REFUSED, TAKER, Attempt, Task, steps_of
 
 SOURCES_LIMIT = 64
 """How many sources can score one task."""
@@ -54,6 +55,7 @@ class Feedback:
     ) -> None:
         self._leaders = context.leaders
         self._store = context.store
+        self._catalogue = context.catalogue
         self._local = local
         self._gate = gate
         self._records = records
@@ -76,7 +78,8 @@ class Feedback:
         if envelope.stands_for:
             return FeedbackTold(envelope.skill, stands_for=envelope.stands_for)
         attempt = _scored_attempt(task, wanted.attempt)
-        claim = (attempt and claim_in(attempt)) or NO_CLAIM
+        source_task, related = _behind(task, is_result=not wanted.attempt)
+        claim = NO_CLAIM if attempt is None else self._claim_of(task, attempt, bool(source_task))
         source = (wanted.by, wanted.principal, claim.agent)
         scores = {(it.by, it.principal, it.agent): it for it in task.account.feedback}
         before = scores.get(source)
@@ -100,7 +103,6 @@ class Feedback:
         if claim.agent:
             record = self._records.of(envelope.skill, envelope.version, claim.agent)
             category = record.listed(category)
-        source_task, related = _behind(task, is_result=not wanted.attempt)
         if not claim.agent:
             related = (*related, *self._related(task))[:TOLD_CALLS_LIMIT]
         return FeedbackTold(
@@ -110,6 +112,21 @@ class Feedback:
             not claim.agent and has_voted(steps_of(task)),
             owner_in(envelope.cause),
         )  # fmt: skip
+
+    def _claim_of(self, task: Task, attempt: Attempt, is_passed_on: bool) -> Claim:
+        """Return the bid of the agent that a score counts for, or `NO_CLAIM`.
+
+        An agent that has made no bid counts as sure of its own result, if it has a rival.
+        """
+        if (claim := claim_in(attempt)) is not None:
+            return claim
+        if is_passed_on or not attempt.agent or attempt.peer == TAKER:
+            return NO_CLAIM
+        rivals = self._catalogue.rivals((task.envelope.skill, task.envelope.version))
+        # A score stays with its agent, so that it can be corrected after the rivals have gone.
+        counted = [it.agent for it in task.account.feedback]
+        is_judged = rivals or attempt.agent in counted
+        return Claim("", MILLION, attempt.agent) if is_judged else NO_CLAIM
 
     def _related(self, task: Task) -> tuple[str, ...]:
         """Return the nearest ancestor that a bid has placed, the hop before, and some children.

@@ -28,7 +28,11 @@ def terms_of(
     usual = Worth(max(seconds, default=None), max(errors, default=None))
     worth = usual if worth is None else worth.over(usual)
     is_workflow = any(each.is_workflow for each in specs)
-    return Terms(pool.skill, pool.version, limits, worth, is_workflow=is_workflow)
+    retries_errors = any(each.retries_errors for each in specs)
+    return Terms(
+        pool.skill, pool.version, limits, worth, is_workflow=is_workflow,
+        retries_errors=retries_errors,
+    )  # fmt: skip
 
 
 def caller_of(task: Task) -> str:

@@ -1,9 +1,10 @@
 """The standing prices that a leader knows, and the scores that follow from them.
 
-A skill gets a `Market` when a host mentions a price, or a caller sets a limit. While its tasks are
-queued, all its hosts are asked once a second. That renews the subscription under which they report
-changes at once, and makes up for a report that was lost. If a skill has many hosts, and the tasks
-set no limit, they are asked less often, down to every ten seconds. Nothing here is stored.
+A skill gets a `Market` when a host mentions a price, a caller sets a limit, or its rival agents get
+scores. While its tasks are queued, all its hosts are asked once a second. That renews the
+subscription under which they report changes at once, and makes up for a report that was lost. If a
+skill has many hosts, and the tasks set no limit, they are asked less often, down to every ten
+seconds. Nothing here is stored.
 """
 
 from collections import deque
@@ -29,7 +30,7 @@ from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
 from protocols.tasks.placement.agent_records import AgentRecords
 from protocols.tasks.placement.breakers import OPEN
 from protocols.tasks.placement.offers import agent_behind, terms_of
-from protocols.tasks.placement.ranking import DOUBTS, Offer, cost_of, rank
+from protocols.tasks.placement.ranking import DOUBTS, Offer, are_scored, cost_of, rank
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.placement.tiers import Entry, Needs, Tiers
 from protocols.tasks.skills.adverts import eligible
@@ -95,6 +96,17 @@ class PriceBook(Part):
                 del self.markets[next(iter(self.markets))]
             self.markets[skill] = Market()
         return self.markets[skill]
+
+    def has_scored_rivals(self, pool: Pool, now: Now) -> bool:
+        """Return whether several agents have a pool's skill, and their results are scored."""
+        if pool.rivals is None:
+            pool.rivals = self._catalogue.rivals((pool.skill, pool.version))
+            pool.scored = ((-1, 0), False)
+        stamp = (self.records.revision, now.monotonic_ns // ASK_EVERY_NS)
+        if pool.rivals and pool.scored[0] != stamp:
+            records = [self.records.of(pool.skill, pool.version, agent) for agent in pool.rivals]
+            pool.scored = (stamp, are_scored([record.read("", now) for record in records]))
+        return pool.scored[1]
 
     def listed(self, listed: PricesListed, now: int) -> None:
         """Store a host's price list, unless a newer one has just come or it lacks the skill."""
@@ -166,9 +178,14 @@ class PriceBook(Part):
                     unusable.append(Entry(peer, seller, away))
         terms = terms_of(self._catalogue, pool, needs.limits, needs.worth)
         ranked = rank(offers, terms, self.records, now)
+        failed = needs.failed_agents
+        if failed and any(not it.is_excluded and it.offer.agent not in failed for it in ranked):
+            # An agent that has failed would otherwise use up the retries at its other hosts.
+            offers = [it._replace(failures=(it.agent in failed, it.failures[1])) for it in offers]
+            ranked = rank(offers, terms, self.records, now)
         has_trusted = any(each.bid.outcome == LOST for each in ranked)
         entries = []
-        for *_, offer, bid in ranked:
+        for *_, offer, bid, _ in ranked:
             is_needed = bid.outcome in DOUBTS and not has_trusted
             usable = msgspec.structs.replace(bid, outcome=LOST) if is_needed else bid
             entries.append(Entry(offer.peer, sellers[offer[:2]], usable, offer.claim))

@@ -20,16 +20,25 @@ refusals.
 
 With feedback, p is the chance of a result times an upper confidence bound of the mean score, in
 which the claim counts as two scores. The bound's z² is ¼ · ln(the rivals' mean count of scores /
-the agent's own count), as in MOSS, and at least 0. `min_confidence` goes by the mean, without the
-bound.
+the agent's own count), as in MOSS, and at least 0. A second try of an agent that has scored badly
+pays only if many scores follow, and the best guess at their number is that of the scores so far. So
+z² is multiplied by the square of the share of `EXPLORED_SCORES` that the bidders have had.
+`min_confidence` goes by the mean, without the bound.
+
+Once the agents that bid have scores, a wrong answer has a cost even if nobody has stated one. It is
+`ERROR_PRICES` times the lowest price among the bids that can win, so a higher bid leaves it as it
+is. An attempt without a result is retried, so it then costs only its own price.
 
 An agent that a limit rules out gets no further samples. So scores and dollars are also summed with
 a half-life of 30 minutes, and a limit rules an agent out only while both sums agree, or while the
 scores miss it by two standard deviations. Failures only put an agent last.
 """
 
+from collections.abc import Iterable
 from math import inf, log, sqrt
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.quotes import Quote
@@ -50,11 +59,21 @@ CLAIM_WEIGHT = 2.0
 """A claimed confidence counts as this many scores."""
 EXPLORATION = 0.25
 """Scales the width of the bound. Scores are scarce, so a wider one costs more than it finds."""
+EXPLORED_SCORES = 100
+"""The bound has its full width once the bidders have had this many scores in all."""
 CERTAINTY = 4.0
 """The square of the standard deviations by which old feedback must miss `min_confidence`."""
 TRUSTED_LEAST = 1 / 3
 """An agent whose correction is lower ranks behind the others, however cheap it is, until that has
 faded."""
+ERROR_PRICES = 50
+"""A wrong answer is assumed to cost this many times the lowest price. An agent that scores a third
+loses to one that scores 0.9 at ten times its price from 16 on. The rest allows for bad luck."""
+UNPRICED_US = 2_000_000
+"""For that, a bid without a cost or dollars counts as at least this much. Errors would otherwise be
+free wherever one agent is."""
+SCORES_LEAST = 1 / 8
+"""Scores that have faded below this weight no longer give errors a cost."""
 FAILED_BEFORE = "failed at this task before"
 DISCREDITED = "under min_confidence after correction"
 OVERSPENT = "over max_cost after correction"
@@ -103,7 +122,10 @@ class Offer(NamedTuple):
 
 
 class Ranked(NamedTuple):
-    """An offer with its score. These are sorted by the fields before the offer."""
+    """An offer with its score. These are sorted by the fields before the offer.
+
+    `failing` is the chance that an attempt gives no result, in millionths.
+    """
 
     is_excluded: bool
     failures: tuple[int, int]
@@ -112,12 +134,19 @@ class Ranked(NamedTuple):
     busyness: float
     offer: Offer
     bid: ScoredBid
+    failing: int
+
+    @property
+    def standing(self) -> tuple[bool, tuple[int, int], bool]:
+        """What it is sorted by before its score counts."""
+        return self.is_excluded, self.failures, self.is_doubted
 
 
 class Terms(NamedTuple):
     """The properties of a task that affect how its bids are ranked.
 
     A bid that would take longer than `left_us`, or cost more than `budget_usd`, cannot succeed.
+    If the skill `retries_errors`, a wrong answer costs only another try.
     """
 
     skill: str
@@ -127,6 +156,7 @@ class Terms(NamedTuple):
     left_us: float = inf
     budget_usd: float = inf
     is_workflow: bool = False
+    retries_errors: bool = False
 
 
 def rank(
@@ -151,15 +181,56 @@ def rank(
         readings = [reading_for(caller, each) for each in readings]
     fair_share = sum([each.scores.weight for each in readings]) / max(1, len(agents))
     has_dollars = terms.worth != NO_WORTH or any(offer.price.usd for offer in offers)
-    scorer = _Scorer(terms, fair_share, has_dollars)
+    maturity = min(1.0, sum([each.scores_ever for each in readings]) / EXPLORED_SCORES)
+    scorer = _Scorer(terms, fair_share, EXPLORATION * maturity**2, has_dollars)
     ranked: list[Ranked] = []
     for hosts, record, reading in zip(agents.values(), known, readings, strict=True):
         ranked += scorer.of_hosts(hosts, record, reading, usual_us, now)
+    if ranked and terms.worth.error is None and not terms.retries_errors and are_scored(readings):
+        ranked = _with_assumed_error(ranked, terms.worth)
     ranked.sort(key=lambda each: each[:5])
     if ranked and ranked[0].is_excluded and any(it.bid.outcome == DISPROVED for it in ranked):
         # No score will come to age the old ones, so the tasks that are turned away do.
         known[0].own.clocks.tick(SCORED, now.wall_ns // MILLISECOND_NS)
     return ranked
+
+
+def are_scored(readings: Iterable[Reading]) -> bool:
+    """Return whether some rival agents have scores, which then decide between them."""
+    return sum([each.scores.weight for each in readings]) >= SCORES_LEAST
+
+
+def _with_assumed_error(ranked: list[Ranked], worth: Worth) -> list[Ranked]:
+    """Score bids again, with a cost of errors that follows from the lowest price."""
+    best = min([each.standing for each in ranked])
+    contenders = [each.bid for each in ranked if each.standing == best]
+    if len({bid.record for bid in contenders}) == 1:  # It wins anyway, and must not set the figure.
+        contenders = [each.bid for each in ranked]
+    error_us = min(ERROR_PRICES * min(map(_price_us, contenders)), SCORE_MOST)
+    error_usd = min(error_us * _usd_per_second(worth) // MILLION, SCORE_MOST)
+    scored = []
+    for each in ranked:
+        bid = replace(
+            each.bid, error_us=error_us, error_usd=error_usd, is_error_assumed=True,
+            failing=each.failing,
+        )  # fmt: skip
+        score = score_of(
+            bid.expected_us, bid.cost, bid.confidence, bid.multiplier, bid.correction,
+            bid.delay_us, bid.usd_us, error_us, bid.failing,
+        )  # fmt: skip
+        scored.append(each._replace(score=score, bid=replace(bid, score=score)))
+    return scored
+
+
+def _price_us(bid: ScoredBid) -> int:
+    """Return a bid's corrected price, without the wait for a slot."""
+    charge_us = bid.cost + bid.usd_us
+    price_us = bid.expected_us * bid.multiplier // MILLION + charge_us
+    return price_us if charge_us else max(price_us, UNPRICED_US)
+
+
+def _usd_per_second(worth: Worth) -> int:
+    return USD_PER_SECOND if worth.second is None else max(1, worth.second)
 
 
 def _whole_us(offer: Offer, terms: Terms, records: AgentRecords, now: Now) -> int:
@@ -173,11 +244,13 @@ class _Scorer(NamedTuple):
 
     Attributes:
         fair_share: How many scores its agents have on average.
+        exploration: Scales the width of the bound.
         has_dollars: Whether dollars count, even those that an agent spends without quoting them.
     """
 
     terms: Terms
     fair_share: float
+    exploration: float
     has_dollars: bool
 
     def of_hosts(
@@ -210,7 +283,7 @@ class _Scorer(NamedTuple):
             # A claim covers failures and wrong answers alike, and scores tell only of the latter.
             weight = scores.weight + CLAIM_WEIGHT
             mean = _mean_score(scores, claimed, agent)
-            width = EXPLORATION * max(0.0, log((self.fair_share + CLAIM_WEIGHT) / weight))
+            width = self.exploration * max(0.0, log((self.fair_share + CLAIM_WEIGHT) / weight))
             factor = agent.availability * of_host / claimed
             correction, hopeful = mean * factor, _upper_bound(mean, weight, width) * factor
             certain = _upper_bound(mean, weight, CERTAINTY)
@@ -242,7 +315,7 @@ class _Scorer(NamedTuple):
         doubt = offer.doubt or doubt
         # Attempts that have run for long are expected to run for as long again.
         each_us = max(offer.mean_us or duration_us, offer.full_us)
-        second = USD_PER_SECOND if worth.second is None else worth.second
+        second = _usd_per_second(worth)
         numbers = (
             duration_us, price.cost, price.confidence,
             round(multiplier * MILLION) if price.duration_us else MILLION,
@@ -256,9 +329,11 @@ class _Scorer(NamedTuple):
             offer.peer_name, offer.title, outcome, price.cost, price.confidence, duration_us,
             *numbers[3:6], score, offer.slots, 0, offer.agent, price.category, price.usd,
             min(usd, SCORE_MOST), *numbers[6:], round((hopeful - correction) * price.confidence),
+            worth.error or 0,
         )  # fmt: skip
+        failing = max(0, MILLION - round(agent.availability * of_host * MILLION))
         return Ranked(
-            bool(objection), offer.failures, bool(doubt), score, offer.busyness, offer, bid
+            bool(objection), offer.failures, bool(doubt), score, offer.busyness, offer, bid, failing
         )
 
 

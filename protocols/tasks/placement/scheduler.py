@@ -285,6 +285,10 @@ class Pool:
         self.ranking: Tiers | None = None
         """Whose slots the next task may use, if prices matter. `ranked` says how recent it is."""
         self.ranked = (0, 0, 0)
+        self.rivals: tuple[str, ...] | None = None
+        """The agents that have its skill if there are several, or None until that is looked up."""
+        self.scored: tuple[tuple[int, int], bool] = ((-1, 0), False)
+        """When their records were last read, and whether they had scores then."""
         self.shortlist: Shortlist | None = None
         """The sellers that the auction was last told to buy from."""
         self.queue = Queue()

@@ -206,6 +206,7 @@ class Reading(NamedTuple):
         usd: The dollars to expect if none are quoted.
         recent_scores, recent_usd_ratio, recent_usd: The same, from `RECENT` evidence.
         excuse: What holds for the other principals, if one's tasks make the agent look worse.
+        scores_ever: How many scores it has had, however far they have faded.
     """
 
     correction: float = 1.0
@@ -220,6 +221,7 @@ class Reading(NamedTuple):
     recent_usd_ratio: float = 1.0
     recent_usd: float = 0.0
     excuse: Excuse | None = None
+    scores_ever: float = 0.0
 
     def expected_us(self, assumed_us: float) -> float:
         """Return the expected duration of a task for which none is claimed."""
@@ -358,6 +360,7 @@ class Track(msgspec.Struct, array_like=True):
             self._excuse(availability, answers, at)
             if outcomes.observed < outcomes.weight
             else None,
+            max(0.0, self.totals.scores),
         )
 
     def _excuse(self, availability: float, answers: float, at: Moment) -> Excuse | None:

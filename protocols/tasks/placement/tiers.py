@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, NEVER, SECOND_NS
-from protocols.scores import MILLION
+from protocols.scores import MILLION, errors_us
 from protocols.signals import LotResult, Seller, Shortlist
 from protocols.tasks.awards import LOST, PRICE, WON, Award, Claim, ScoredBid
 from protocols.tasks.bounds import BidLimits, Worth
@@ -41,18 +41,22 @@ class Needs(NamedTuple):
     limits: BidLimits | None
     failed: tuple[tuple[bytes, str | None], ...]
     worth: Worth | None = None
+    failed_agents: tuple[str, ...] = ()
 
 
 def needs_of(task: Task, now: int) -> Needs:
     """Return a task's `Needs`: its bid limits, and the sellers to use only as a last resort."""
-    failed = [
-        (attempt.peer, attempt.claim and attempt.claim.seller)
+    attempts = [
+        attempt
         for attempt in task.history[-FAILURES_LIMIT:]
         if attempt.status in FAILED_STATUSES and attempt.started_wall >= task.redriven_wall
     ]
+    failed = [(attempt.peer, attempt.claim and attempt.claim.seller) for attempt in attempts]
+    # Another agent's code may not replay a workflow's steps.
+    agents = () if task.steps else tuple([attempt.agent for attempt in attempts])
     if now < task.avoid_until:
         failed += [(peer, None) for peer in task.avoid]
-    return Needs(task.bid_limits, tuple(failed), task.envelope.worth)
+    return Needs(task.bid_limits, tuple(failed), task.envelope.worth, agents)
 
 
 def band_of(limits: BidLimits) -> int:
@@ -171,8 +175,16 @@ def _wait_between(best: Entry, other: Entry) -> int:
     is_alike = is_as_reliable and other.seller.price == best.seller.price
     is_dearer = other.bid.usd_us > best.bid.usd_us or other.bid.error_us > 0
     is_alike = is_alike and other.bid.usd_us * MARGIN <= best.bid.usd_us * (MARGIN + 1)
-    if (is_alike and other.bid.error_us <= 0) or gap_us * MARGIN <= best.bid.score:
+    if other.bid.is_error_assumed:
+        is_alike &= (_errors_us(other.bid) - _errors_us(best.bid)) * MARGIN <= best.bid.score
+    elif other.bid.error_us > 0:
+        is_alike = False
+    if is_alike or gap_us * MARGIN <= best.bid.score:
         return 0
     if is_dearer:
         return max(gap_us * MICROSECOND_NS, WAIT_LEAST_NS)
     return min(max(gap_us * MICROSECOND_NS, WAIT_LEAST_NS), WAIT_MOST_NS)
+
+
+def _errors_us(bid: ScoredBid) -> int:
+    return errors_us(bid.confidence, bid.correction, bid.error_us, bid.failing)

@@ -459,6 +459,12 @@ class Catalogue(Part):
         names = {it.name for it in self.agents_at(peer, key) if not it.quotes}
         return names.pop() if len(names) == 1 else ""
 
+    def rivals(self, key: tuple[str, str]) -> tuple[str, ...]:
+        """Return the names of the agents that have a skill at live hosts, if there are several."""
+        hosts = self._hosts.get(key, ())
+        names = {it.name: None for peer in hosts for it in self.agents_at(peer, key)}
+        return tuple(names) if len(names) > 1 else ()
+
     def lacks(self, peer: bytes, key: tuple[str, str], requires: Labels) -> list[str]:
         """Return the required labels that a host lacks for a skill.
 
@@ -485,9 +491,8 @@ class Catalogue(Part):
     def has_rivals(self, key: tuple[str, str]) -> bool:
         """Return whether agents of different names have a skill."""
         if (known := self._has_rivals.get(key)) is None:
-            hosts = self._hosts.get(key, ())
-            known = len({it.name for peer in hosts for it in self.agents_at(peer, key)}) > 1
-            if hosts:
+            known = bool(self.rivals(key))
+            if key in self._hosts:
                 self._has_rivals[key] = known
         return known
 

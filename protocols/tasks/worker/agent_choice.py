@@ -5,7 +5,7 @@ apart. The host does. A job waits in its group's queue until one of these has a 
 
 - an agent that declares the labels which the job requires, if any of the peer's agents does;
 - the agent that the job names, if it is a call of `ctx.consult_all`;
-- the agent whose price was accepted, if the job was placed by standing prices;
+- the agent whose slots were leased, if the job was placed by standing prices or by scores;
 - the agent that was chosen for it, if it is a voter's (`voter_agents.py`);
 - any agent but the one at which it has failed, if it is a last attempt (`last_attempts.py`).
 
@@ -82,10 +82,11 @@ def has_other_agent(hosted: Hosted, shunned: str) -> bool:
 
 def allowed(hosted: Hosted, job: HeldJob) -> list[PlainAgent]:
     """Return the agents of a group that may run a job, now or once they have a free slot."""
-    agents = [it for it in hosted.agents if job.seller in it.sellers] or hosted.agents
+    seller = job.seller
+    sold = [it for it in hosted.agents if seller and seller in (*it.sellers, it.unpriced_seller)]
     return [
         agent
-        for agent in _named(agents, job.requires)
+        for agent in _named(sold or hosted.agents, job.requires)
         if agent.slots and job.needs.isdisjoint(agent.lacks) and job.only_agent in ("", agent.id)
         if not job.shuns or job.shuns != other_than(fitted(agent.name))
     ]

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from protocols.board_vectors import Lapse, dated, extended, joined
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.signals import Group, Labels
+from protocols.signals import Group, Labels, Seller
 from protocols.sources import Sources, merged
 from protocols.tasks.messages import Job, JobKey, Outcome, Progress
 from protocols.tasks.parameters import (
@@ -224,6 +224,7 @@ class Hosted:
         "running",
         "running_at",
         "samples",
+        "sellers",
         "slotless",
         "slots",
         "spec",
@@ -273,7 +274,8 @@ class Hosted:
         self.is_shared = False
         """Whether it has several agents, among which `agent_choice.py` chooses."""
         self.by_agent: tuple[tuple[Labels, int], ...] = ()
-        """As in `CapacityChanged`."""
+        self.sellers: tuple[Seller, ...] = ()
+        """As `by_agent` and `agents` in `CapacityChanged`."""
         self.is_changing = False
         """An agent's slots are about to change, and no job starts until then."""
         self.running_at: dict[str, int] = {}
@@ -292,6 +294,10 @@ class Hosted:
         self.is_shared = len(agents) > 1 and sum([it.slots for it in agents]) == self.slots
         is_labelled = self.is_shared and any(it.lacks for it in agents)
         self.by_agent = tuple([(it.lacks, it.slots) for it in agents if is_labelled])
+        sharing = agents if self.is_shared else ()
+        self.sellers = tuple(
+            [Seller(it.unpriced_seller, fitted(it.name), it.slots) for it in sharing]
+        )
         self.succeeded_at = {key: at for key, at in self.succeeded_at.items() if key in ids}
         self.quick &= ids
         self.failed_last &= ids

@@ -100,7 +100,7 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.leaders import generation_of
-from protocols.tasks.skill_specs import SkillSpec
+from protocols.tasks.skill_specs import UNPRICED_SELLER, SkillSpec
 from protocols.tasks.worker.agent_breakers import PAUSED_FIRST_NS, AgentBreakers
 from protocols.tasks.worker.agent_choice import (
     LAST_ATTEMPTS_LIMIT,
@@ -282,14 +282,14 @@ class Worker(Part):
                 self._withdraw(hosted)
         for key, slots in given.items():
             known, spec = self._hosted.get(key), specs[key[:2]]
-            before = (known.offered, known.by_agent) if known is not None else (0, ())
+            before = (known.offered, known.by_agent, known.sellers) if known else (0, (), ())
             if known is None:
                 known = self._hosted[key] = Hosted(spec, slots, key[2])
             known.spec, known.slots, known.is_sick = spec, slots, key in sick
             known.is_left_to_others, known.is_restricted = key[:2] in left, key in restricted
             known.staff(self.agents.by_group.get(key, ()))
             self._touched[known] = None
-            if (known.offered, known.by_agent) != before:
+            if (known.offered, known.by_agent, known.sellers) != before:
                 self._offer(known, known.offered)
             if not known.offered:
                 self._hand_back(known, "sick")
@@ -299,9 +299,8 @@ class Worker(Part):
 
     def _offer(self, hosted: Hosted, slots: int) -> None:
         if not self.is_draining and not agent_of(hosted.group):  # Who quotes leases no slots.
-            self._outbox.emit(
-                CapacityChanged(*hosted.key[:2], slots, hosted.group, hosted.by_agent)
-            )
+            agents = (hosted.by_agent, hosted.sellers)
+            self._outbox.emit(CapacityChanged(*hosted.key[:2], slots, hosted.group, *agents))
 
     def _withdraw(self, hosted: Hosted) -> None:
         """Stop hosting a skill. Queued jobs are given back, and running jobs continue."""
@@ -1111,14 +1110,16 @@ def run_of(held: HeldJob, now: int) -> RunJob:
     deadline_ms = 0
     if held.deadline < NEVER:
         deadline_ms = (held.deadline - now) // MILLISECOND_NS
-    spec = held.hosted.spec
+    spec, seller = held.hosted.spec, held.seller
+    if seller and seller.startswith(UNPRICED_SELLER):
+        seller = ""  # The runtime does not know that name, and goes by `agents`.
     return RunJob(
         held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
         left=job.left, began_ms=job.began_ms,
-        seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
+        seller=seller, is_board_stale=held.is_board_stale, cause=job.cause,
         shuns_restricted=held.shuns_restricted, agents=held.agents,
     )  # fmt: skip
 

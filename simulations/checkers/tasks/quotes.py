@@ -5,6 +5,7 @@ Invariants:
     best-quote-wins: an award shows the prices that were really quoted, and its winner has the best
         score of those that have not failed at the task. Agents that have earned less than a
         third of their claims, or are too slow for the task's deadline, come after all others.
+        An error is taken to cost at most 50 times the winner's price.
     quotes-are-kept: a running peer does not ask an agent again that has answered for a task.
     quotes-see-named-inputs: an invitation has only the inputs that quote handlers name.
     no-bidder-is-true: a task ends as NoBidder only if no agent would have run it.
@@ -94,6 +95,9 @@ class BestQuotesWin:
             real = quotes.cost_of(bid.agent, index)
             if real is None or round(real * 1e6) != bid.cost:
                 raise Violation(f"best-quote-wins: {bid.name} did not ask that price for {task}")
+        own_us = _duration_us(winner) + winner.cost
+        if any(bid.error_us > 50 * (own_us if winner.cost else own_us + 2e6) + 1 for bid in priced):
+            raise Violation(f"best-quote-wins: a dearer bid sets the cost of an error at {task}")
         world.coverage["a busy agent wins"] += bool(winner.delay_us)
         slow_us = _least_slow_us(task, awards[-1], deadline_ns)
         if None in awards:
@@ -140,4 +144,8 @@ def _least_slow_us(task: str, award: Award, deadline_ns: int) -> float:
 def _place(bid: ScoredBid, slow_us: float, margin: float = 1.0) -> tuple[bool, float]:
     price = _duration_us(bid) + bid.delay_us + bid.cost
     score = price / max(0.01, bid.confidence * bid.correction / 1e12)
+    if bid.is_error_assumed:
+        answers = 1 - bid.failing / 1e6
+        right = min(1.0, bid.confidence * bid.correction / 1e12 / max(1e-6, answers))
+        score = price / max(0.01, answers) + (1 - right) * bid.error_us
     return bid.correction < 333_333 or _duration_us(bid) >= slow_us, score * margin

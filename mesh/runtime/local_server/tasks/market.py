@@ -4,6 +4,8 @@ The client's peer first asks the task's leader whom a score would be about, and 
 has scored before. For a handler it also looks up the reviewing attempt, and refuses the same agent.
 It then sends the score with that count, so a late copy cannot undo a correction.
 
+A task's own result counts for its agent, if that has bid or has a rival.
+
 If no bid has placed the task, its leader names the task whose result it has passed on, and the peer
 follows that. A cached result carries the id of the task that has computed it. The score is stored
 with each task on the way, and a bad one has all members drop that task's cached result, which a

@@ -30,6 +30,18 @@ def award_view(attempt: AttemptView, skill: str) -> dict[str, Any] | None:
         ],
         "is_full": len(award.bids) >= BIDS_LIMIT,
         "reason": reason_of(award),
+        **_error_view(award.bids[0]),
+    }
+
+
+def _error_view(bid: ScoredBid) -> dict[str, Any]:
+    """Return what a wrong answer has cost in a ranking. Earlier releases stored no dollars."""
+    if not (bid.error_usd or bid.is_error_assumed):
+        return {}
+    return {
+        "usd_per_error": bid.error_usd / 1e9,
+        "seconds_per_error": bid.error_us / MILLION,
+        "is_error_assumed": bid.is_error_assumed,
     }
 
 
@@ -110,7 +122,12 @@ _ADVANTAGES = {
 def _advantage(winner: ScoredBid, rival: ScoredBid) -> str:
     """Name the one number of the winner that would have improved the rival's score most."""
     numbers = {name: getattr(rival, name) for name in (*_ADVANTAGES, "error_us")}
-    best = min(_ADVANTAGES, key=lambda it: score_of(**numbers | {it: getattr(winner, it)}))
+
+    def score_with(name: str) -> int:
+        failing = winner.failing if name == "correction" else rival.failing
+        return score_of(**numbers | {name: getattr(winner, name)}, failing=failing)
+
+    best = min(_ADVANTAGES, key=score_with)
     own = winner.confidence * winner.correction // MILLION - winner.bonus
     if (
         best == "correction"

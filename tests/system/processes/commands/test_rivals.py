@@ -64,6 +64,16 @@ def test_an_agent_at_its_limit_is_shown_and_its_tasks_wait_for_a_rival(mesh, cli
     assert task.result(PATIENCE_S) == "healthy"
 
 
+def test_scores_move_the_work_to_the_better_agent(client, skill, offer):
+    offer("wrong", "echo wrong")
+    offer("right", "echo right")
+    for issue in range(12):
+        task = client.submit(skill, issue=issue)
+        name = task.result(PATIENCE_S)
+        assert client.feedback(task, score=name == "right")["agent"] == name
+    assert {client.call(skill, issue=issue) for issue in range(12, 16)} == {"right"}
+
+
 def test_a_task_goes_to_the_agent_that_has_the_label(client, skill, offer):
     offer("plain", "echo plain")
     offer("trusted", "sleep 0.1; echo trusted", "--label", "trusted")

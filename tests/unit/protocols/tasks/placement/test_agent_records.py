@@ -172,3 +172,74 @@ def test_a_full_award_keeps_the_rival_to_which_a_run_can_fall_back():
     idle = [ScoredBid("p", f"a{at}", "abstained") for at in range(20)]
     rival = ScoredBid("q", "a0", BEGUN_ELSEWHERE)
     assert rival in decoded_award(Award(QUOTE, (*hosts, *idle, rival), 0, 0).encoded()).bids
+
+
+def ranked_by_default(market, dollars, confidence=800_000):
+    prices = {
+        agent: Seller("", "", 1, confidence=confidence, usd=round(usd * 1e9))
+        for agent, usd in dollars.items()
+    }
+    offers = [Offer(b"p", agent, "p", agent, agent, price) for agent, price in prices.items()]
+    return [each.bid for each in rank(offers, Terms("s", "1"), market.records, market.now)]
+
+
+def scored_market(**means):
+    market = Market()
+    for _ in range(30):
+        for agent, mean in means.items():
+            market.score(agent, mean)
+    return market
+
+
+@pytest.mark.parametrize("cheap_mean", [0.4, 0])
+@pytest.mark.parametrize(("usd", "wins"), [(0.01, True), (0.1, True), (1, False), (1000, False)])
+def test_a_higher_bid_does_not_raise_the_assumed_cost_of_an_error(cheap_mean, usd, wins):
+    market = scored_market(cheap=cheap_mean, perfect=1)
+    best, other = ranked_by_default(market, {"cheap": 0.01, "perfect": usd})
+    assert best.error_usd == other.error_usd == 50 * 10_001_000
+    assert (best.agent == "perfect") == (wins or not cheap_mean), "false claims always rank last"
+
+
+def test_a_bid_that_cannot_win_does_not_lower_the_assumed_cost_of_an_error():
+    market = scored_market(junk=0, cheap=1 / 3, good=0.9)
+    bids = ranked_by_default(market, {"junk": 1e-9, "cheap": 1, "good": 10})
+    assert [bid.agent for bid in bids] == ["good", "cheap", "junk"]
+
+
+def test_a_slightly_better_agent_is_not_worth_many_times_the_price():
+    bids = ranked_by_default(scored_market(cheap=0.85, dear=0.95), {"cheap": 1e-4, "dear": 1e-3})
+    assert bids[0].agent == "cheap"
+
+
+def test_a_failed_attempt_costs_a_retry_and_not_an_assumed_error():
+    market = scored_market(honest=1, dear=1)
+    for how in ["succeeded", "failed"] * 20:
+        market.ran("honest", how, confidence=0.8)
+    assert ranked_by_default(market, {"honest": 1, "dear": 3})[0].agent == "honest"
+    assert ranked_by_default(market, {"honest": 1, "dear": 1.1})[0].agent == "dear"
+
+
+def test_errors_have_no_assumed_cost_before_the_first_score_or_once_all_have_faded():
+    market, dollars = Market(), {"a": 1, "b": 2}
+    unscored = ranked_by_default(market, dollars)
+    assert [(bid.error_us, bid.score) for bid in unscored] == [
+        (-1, 1_250_001_250),
+        (-1, 2_500_001_250),
+    ]
+    market.score("a", 1)
+    assert ranked_by_default(market, dollars)[0].is_error_assumed
+    market.seconds += 30 * 86_400
+    assert ranked_by_default(market, dollars)[0].error_us == -1
+
+
+@pytest.mark.parametrize("claim", [500_000, 800_000, MILLION])
+def test_an_untried_rival_is_tried_and_keeps_the_work_despite_unlucky_scores(claim):
+    for seed in range(10):
+        market, rng, winners = Market(), random.Random(seed), []
+        for _ in range(200):
+            market.seconds += 5
+            winners.append(ranked_by_default(market, {"cheap": 1, "good": 10}, claim)[0].agent)
+            is_right = rng.random() < (0.9 if winners[-1] == "good" else 1 / 3)
+            score = Score("b", "", is_right * MILLION, 1, winners[-1], "", claim)
+            market.records.scored(ScoreCommitted("s", "1", score, None), market.now)
+        assert winners[100:].count("good") >= 85, seed
