@@ -3,6 +3,7 @@
 import argparse
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from statistics import fmean, stdev
 
@@ -10,6 +11,7 @@ from tests.benchmarks.market import answers, routers
 from tests.benchmarks.market.chart import chart
 from tests.benchmarks.market.competing import market
 from tests.benchmarks.market.labelled import Labelled, read_tasks
+from tests.benchmarks.market.ranked import ranked
 from tests.benchmarks.market.trial import USD_PER_SECOND, Answers, Routing, Trial
 
 MARKET, BANDIT, HINDSIGHT = "market", "central bandit", "best routing in hindsight"
@@ -23,6 +25,7 @@ def main() -> None:
     parser.add_argument("--python", default=sys.executable, help="one with torch and transformers")
     parser.add_argument("--seeds", type=int, default=8, help="how many orders of the tasks")
     parser.add_argument("--tuning", action="store_true", help="use only the tuning tasks")
+    parser.add_argument("--without-peers", action="store_true", help="run only the ranking")
     parser.add_argument("--chart", type=Path, help="the SVG file to write")
     options = parser.parse_args()
     if options.seeds < 2:
@@ -38,14 +41,16 @@ def main() -> None:
     bandit = routers.best_bandit([Trial(tuning, tuning, known, seed) for seed in TUNING_SEEDS])
     print(f"The best bandit on the tuning tasks is {bandit}.\n", flush=True)
     trials = [Trial(tasks, tuning, known, seed) for seed in range(1, options.seeds + 1)]
+    route = ranked if options.without_peers else market
     every = {
-        MARKET: market,
+        MARKET: route,
+        "market, default settings": partial(route, states_worth=False),
         BANDIT: routers.BANDITS[bandit],
         HINDSIGHT: routers.hindsight,
         "largest model": routers.largest,
         "round robin": routers.round_robin,
     }
-    routings = {name: [route(trial) for trial in trials] for name, route in every.items()}
+    routings = {name: [router(trial) for trial in trials] for name, router in every.items()}
     _print_routers(trials, routings)
     if options.chart:
         options.chart.write_text(chart(trials, routings, HINDSIGHT))

@@ -5,7 +5,7 @@ from statistics import fmean
 
 from tests.benchmarks.market.trial import HALF_WAY, OUTAGE_TASKS, TASKS, Routing, Trial
 
-COLOURS = ("#d9730d", "#44546a", "#2f8f5b", "#8a5fb0", "#a9b4c2")
+COLOURS = ("#d9730d", "#c23b5a", "#44546a", "#2f8f5b", "#8a5fb0", "#a9b4c2")
 LEFT, WIDTH = 190, 480
 TOP, HEIGHT = 250, 220
 
@@ -15,7 +15,7 @@ def chart(trials: list[Trial], routings: dict[str, list[Routing]], baseline: str
     parts = [
         '<svg xmlns="http://www.w3.org/2000/svg" width="800" height="520" viewBox="0 0 800 520" '
         'role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#1f2328">',
-        "<title>Cost plus the price of errors, for the market and four other routers</title>",
+        "<title>Cost plus the price of errors, for the market and other routers</title>",
         '<rect width="800" height="520" rx="6" fill="#fff"/>',
         *_bars(trials, routings),
         *_lines(trials, routings, baseline),
@@ -42,7 +42,7 @@ def _bars(trials: list[Trial], routings: dict[str, list[Routing]]) -> list[str]:
     }
     scale = (WIDTH - 40) / max(total for _, _, total in means.values())
     for row, (name, (accuracy, usd, total)) in enumerate(means.items()):
-        y, label = 46 + 30 * row, f"{1000 * total:.2f}, {100 * accuracy:.0f} % right"
+        y, label = 44 + 27 * row, f"{1000 * total:.2f}, {100 * accuracy:.0f} % right"
         parts += [
             _text(LEFT - 10, y + 15, name, 'text-anchor="end"'),
             _box(LEFT, y, total * scale, 20, COLOURS[row], 0.45),

@@ -19,10 +19,10 @@ PAUSE_S = 1.0
 """The virtual time between a result and the next task."""
 
 
-def _agent(name: str, trial: Trial) -> Agent:
+def _agent(name: str, trial: Trial, states_worth: bool) -> Agent:
     agent = Agent(name)
 
-    @agent.skill(usd_per_second=0, usd_per_error=USD_PER_ERROR)
+    @agent.skill(**{"usd_per_second": 0, "usd_per_error": USD_PER_ERROR} if states_worth else {})
     async def answer(ctx: Context, kind: str, at: int) -> str:
         if name not in trial.available(at):
             blame_provider(error := ConnectionError("no credit is left"), name, may_pass=False)
@@ -37,9 +37,12 @@ def _agent(name: str, trial: Trial) -> Agent:
     return agent
 
 
-def market(trial: Trial) -> Routing:
-    """Leave the choice to the market. It learns of the outage only by the attempts that fail."""
-    agents = {name: _agent(name, trial) for name in MODELS}
+def market(trial: Trial, states_worth: bool = True) -> Routing:
+    """Leave the choice to the market. It learns of the outage only by the attempts that fail.
+
+    Unless the skill `states_worth`, the market is not told what a second and an error cost.
+    """
+    agents = {name: _agent(name, trial, states_worth) for name in MODELS}
     hosts = {"peer-2": [agents.pop(LARGEST)], "peer-3": [agents.pop(NEWCOMER)]}
     tasks, routing = [], Routing()
     with LocalMesh(agents={"peer-1": list(agents.values()), **hosts}, seed=trial.seed) as mesh:
