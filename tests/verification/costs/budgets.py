@@ -17,7 +17,7 @@ BUDGETS = {
     "actor call": Cost(calls=2530, messages=12.5, rows=46, entries=2.1, ms=4.6),
     "quoted task": Cost(calls=3850, messages=25.5, rows=33.5, entries=3.1, ms=8),
     "write": Cost(calls=830, messages=4.9, rows=3.8, entries=0, ms=0.7),
-    "reaction": Cost(calls=3400, messages=15, rows=41, entries=2.3, ms=2.1),
+    "reaction": Cost(calls=3400, messages=15, rows=41, entries=2.3, ms=1.8),
     "hop": Cost(calls=5300, messages=21, rows=60, entries=3.4, ms=5.2),
     "vote": Cost(calls=6150, messages=48, rows=30, entries=0, ms=3),
     "chain": Cost(calls=31_900, messages=200, rows=285, entries=12, ms=37),
