@@ -13,7 +13,6 @@ from mesh.agent import Agent, Bid, Context
 from mesh.agent.declaration.handler_options import HandlerOptions, check_options
 from mesh.agent.failures.project_files import calling_file
 from mesh.agent.jobs.running import PREPARE
-from mesh.agent.signatures.annotations import set_annotations
 from mesh.external_programs.attempts import Attempt, Program, Words, check_not_stopped
 from mesh.external_programs.guard import GRACE_S
 from mesh.external_programs.known_agents import RESERVED_USD, TIMEOUT_S
@@ -23,6 +22,7 @@ from mesh.external_programs.streams import LOOK_S
 from mesh.external_programs.workplaces import BASE
 from mesh.local.parsing.durations import Duration, checked_seconds
 from mesh.local.requests.board_requests import full_prefix
+from mesh.local.values.annotations import set_annotations
 
 __all__ = ["CommandRunner", "add_command", "command_runner"]
 

@@ -103,6 +103,8 @@ from mesh.local.parsing.durations import Duration, seconds_left
 from mesh.local.requests.board_prefixes import Probe, portion_name
 from mesh.local.requests.board_requests import BoardAsked, drop_part_expiry
 from mesh.local.requests.strong_requests import Grant
+from mesh.local.requests.update_requests import BEGIN as BEGIN_UPDATE
+from mesh.local.requests.update_requests import CANCEL as CANCEL_UPDATE
 from mesh.local.values.conversion import SENT, read_sent
 from mesh.local.values.sensitive import is_marked
 from mesh.local.verbs import BOARD_READS
@@ -934,7 +936,11 @@ class Steps(Shared):
 
         is_read = label in BOARD_READS
         work = partial(self._marked, make) if is_read else make
-        step = await self._noted(label, work, fingerprint, is_harmless=is_read)
+        is_harmless = is_read or label == CANCEL_UPDATE
+        step = await self._noted(label, work, fingerprint, is_harmless=is_harmless)
+        if label == BEGIN_UPDATE and LANE.get() is None:
+            # If the run fails before it has acted on the value, a redrive reads the entry again.
+            self._workflow("step").suspect(step.place)
         if is_read and self._staleness is not None:
             self._staleness.suspect(step.place)
         if write is not None:

@@ -19,7 +19,6 @@ from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.functions import name_of_function, noted_value
 from mesh.agent.outcome import NoRetry
 from mesh.agent.records.step_records import DONE, Noted
-from mesh.agent.signatures.annotations import wraps
 from mesh.agent.signatures.outputs import Output, WriteOutput
 from mesh.agent.workflow.step_positions import Wait
 from mesh.agent.workflow.stream_checks import Reading
@@ -27,6 +26,7 @@ from mesh.definitions.quantities import size_text
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT, KeptStep
+from mesh.local.values.annotations import wraps
 
 T = TypeVar("T")
 P = ParamSpec("P")

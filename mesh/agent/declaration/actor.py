@@ -9,12 +9,12 @@ from mesh.agent.actors.memory import checked_name
 from mesh.agent.actors.turn import ActorTerms, Busy
 from mesh.agent.context.steps import begin_turn
 from mesh.agent.declaration.handler_options import HandlerOptions
-from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.signature import Signature
 from mesh.local.errors import Refused
 from mesh.local.options import typed
 from mesh.local.parsing.durations import Duration, retention_ms_of
 from mesh.local.parsing.keywords import check_keywords
+from mesh.local.values.annotations import wraps_handler
 from mesh.local.values.sensitive import is_marked
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -25,9 +25,9 @@ from mesh.agent.context.context import Context
 from mesh.agent.declaration.call_state import kept_state
 from mesh.agent.declaration.isolation import Call, another, copier_of, in_turns, made_anew, owner_of
 from mesh.agent.outcome import Result
-from mesh.agent.signatures.annotations import parameters_of
 from mesh.agent.signatures.signature import GIVEN, compile_signature
 from mesh.local.ipc.value_encoding import made_plain
+from mesh.local.values.annotations import parameters_of
 from mesh.local.values.conversion import schema_of
 from mesh.local.values.pydantic_types import lifted
 from mesh.local.values.sensitive import is_marked

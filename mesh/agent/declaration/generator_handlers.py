@@ -9,13 +9,13 @@ from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.current import current_context
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry
-from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.outputs import InvalidOutput
 from mesh.agent.signatures.signature import Signature
 from mesh.definitions.quantities import size_text
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT
 from mesh.local.requests.streams import Restart
+from mesh.local.values.annotations import wraps_handler
 
 STREAMS = "__mesh_streams__"
 """The attribute of a handler that is no generator, but streams with `Context._begin_stream`."""

@@ -8,11 +8,11 @@ import msgspec
 
 from mesh.agent.context.context import Context
 from mesh.agent.declaration.pricing import Bid, Offer, price_of
-from mesh.agent.signatures.annotations import parameters_of
 from mesh.agent.signatures.outputs import InvalidOutput
 from mesh.agent.signatures.signature import Signature, compile_signature, takes_context
 from mesh.definitions.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT
 from mesh.local.messages import NIL
+from mesh.local.values.annotations import parameters_of
 
 QUOTE_TIMEOUT_S = 2.0
 QUOTE_SLOTS = 256

@@ -41,7 +41,7 @@ from mesh.agent.masking.credential_guessing import without_credentials
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.lambdas import CODES_REMEMBERED, is_simple, names_of, tokens_of
 from mesh.agent.records.new_fields import BRIEF, THOROUGH, Digested, NewFields
-from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
+from mesh.local.values.annotations import Unresolved, annotations_of, hint_of
 from mesh.local.values.sensitive import KEY as SENSITIVE
 
 FUNCTION_BYTES, ARGUMENTS_BYTES, INPUT_BYTES = 4, 8, 2

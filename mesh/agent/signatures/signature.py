@@ -21,11 +21,11 @@ import msgspec
 
 from mesh.agent.masking.redaction import note_sensitive
 from mesh.agent.outcome import Result
-from mesh.agent.signatures.annotations import hints_of, parameters_of
 from mesh.agent.signatures.forgotten_awaits import refuse_forgotten_awaits
 from mesh.agent.signatures.outputs import ReadOutput, WriteOutput, compile_output
 from mesh.agent.signatures.parts import Parts
 from mesh.local.requests.streams import Restart
+from mesh.local.values.annotations import hints_of, parameters_of
 from mesh.local.values.conversion import Converter, schema_hook, schema_of, with_choices
 from mesh.local.values.pydantic_types import lifted
 from mesh.local.values.repairs import holds_zones, without_zones

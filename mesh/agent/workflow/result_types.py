@@ -15,11 +15,12 @@ from mesh.agent.functions import name_of_function
 from mesh.agent.records.step_records import DONE, Noted
 from mesh.agent.signatures.outputs import InvalidOutput, Output
 from mesh.agent.signatures.rebuilt_results import RebuiltResults
-from mesh.agent.signatures.step_results import PLAIN, LostType, StepResult, undeclared_in
+from mesh.agent.signatures.step_results import PLAIN, StepResult
 from mesh.agent.workflow.step_positions import Wait
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.definitions.replay_rules import Rule
 from mesh.local.messages import KeptStep
+from mesh.local.values.lost_types import LostType, undeclared_in
 
 LISTED_BYTES = 2000
 """The most that a record lists. The first part is always among them."""

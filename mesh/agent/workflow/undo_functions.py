@@ -11,7 +11,7 @@ from itertools import islice, pairwise
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, get_args
 
-from mesh.agent.signatures.annotations import Unresolved, annotations_of, hint_of
+from mesh.local.values.annotations import Unresolved, annotations_of, hint_of
 
 FUNCTIONS_LIMIT = 512
 """Functions of the application, and of libraries, that are searched for `compensate`."""

@@ -9,7 +9,7 @@ from typing import Any
 from pydantic import TypeAdapter
 from pydantic_core import to_json
 
-from mesh.agent.signatures.annotations import Unresolved, function_behind, hint_of
+from mesh.local.values.annotations import Unresolved, function_behind, hint_of
 
 
 def declared_types(function: Any, *others: Any) -> Iterator[tuple[str, Any]]:

@@ -60,7 +60,7 @@ from mesh.local.requests.board_requests import (
 )
 from mesh.local.requests.chains import post_asked
 from mesh.local.requests.embedding import Embedder, Vector, async_vector_of
-from mesh.local.requests.update_requests import Update, async_applied
+from mesh.local.requests.update_requests import Update, async_applied, type_taken
 
 T = TypeVar("T")
 
@@ -420,7 +420,8 @@ class AsyncBoard:
 
         Args:
             key: The key of a register.
-            function: Gets the plain value, or None if the key is absent, and returns the new one.
+            function: Gets the value, or None if the key is absent, and returns the new one. The
+                value is converted to the annotation of its parameter, and is otherwise plain data.
                 It is called again if somebody else has changed the entry first, so it should have
                 no other effect. If it raises, nothing is written. It may be a coroutine function if
                 this call is awaited.
@@ -434,13 +435,16 @@ class AsyncBoard:
             Refused: As for `put`, or ``NoQuorum``, ``WritesMissing``, ``Busy`` or ``Full``, after
                 which nothing has changed. After ``OutcomeUnknown`` or ``Unknown``, the update may
                 have taken effect, or may do so within ten minutes.
-            TypeError: `function` returned None, or a value that cannot be stored.
+            TypeError: `function` returned None, a value that cannot be stored, one that does not
+                fit the annotation, or a decimal, date, time, duration, enum or key that would lose
+                its type because the annotation does not declare it.
+            msgspec.ValidationError: The stored value does not fit the annotation.
         """
-        update = Update(key, ttl, embedding)
+        update = Update(key, ttl, embedding, type_taken(function))
         while True:
             begun = await self._ask(update.begin_asked())
             try:
-                value = await async_applied(function, begun.value)
+                value = await async_applied(function, update.argument(begun))
                 commit = update.commit_asked(begun, value)
             except Exception:
                 with suppress(MeshError, OSError):  # Others then wait for a few seconds.

@@ -8,8 +8,11 @@ from msgspec import UNSET, UnsetType
 
 from mesh.local.errors import Refused
 from mesh.local.parsing.durations import Duration
-from mesh.local.requests.board_requests import BoardAsked, Edits, full_prefix
+from mesh.local.requests.board_requests import BoardAsked, Edits, Entry, checked, full_prefix, typed
 from mesh.local.requests.embedding import Vector
+from mesh.local.values.annotations import Unresolved, function_behind, hint_of, parameters_of
+from mesh.local.values.lost_types import undeclared_in
+from mesh.local.values.shapes import Shape
 
 BEGIN, CANCEL = "board.begin-update", "board.cancel-update"
 TRIES_LIMIT = 32
@@ -32,10 +35,15 @@ class Update:
     """Makes the requests of one update, try by try."""
 
     def __init__(
-        self, key: str, ttl: Duration | UnsetType | None, embedding: Vector | UnsetType | None
+        self,
+        key: str,
+        ttl: Duration | UnsetType | None,
+        embedding: Vector | UnsetType | None,
+        schema: Any = None,
     ) -> None:
-        """Raises `ValueError` if `ttl` or `embedding` is not valid."""
+        """Raises `ValueError` if `ttl` or `embedding` is not valid. `schema` is a `type_taken`."""
         self._key = key
+        self._schema = schema
         self._keeps_expiry = ttl is UNSET
         self._options: dict[str, Any] = {
             "ttl": None if ttl is UNSET else ttl,
@@ -64,18 +72,30 @@ class Update:
             portion=f"read-{self._tries}" if self._tries > 1 else "",
         )  # fmt: skip
 
+    def argument(self, begun: Begun) -> Any:
+        """Return the value that was read, as the type that the function takes, or None.
+
+        Raises:
+            msgspec.ValidationError: It does not fit that type.
+        """
+        if begun.value is None:
+            return None
+        entry = Entry(key=full_prefix(self._key), type="register", value=begun.value)
+        return typed(entry, self._schema)
+
     def commit_asked(self, begun: Begun, value: Any) -> BoardAsked:
         """Return the request that writes a new value, which gives False if it came too late.
 
         Raises:
-            TypeError: The value is None, or cannot be stored.
+            TypeError: The value is None, cannot be stored, or would not come back as it is.
         """
         if value is None:
             raise TypeError(
                 f"{full_prefix(self._key)} was not updated, because the function returned None: "
                 "return the new value, even if you have changed it in place, or use `delete`"
             )
-        put = Edits().put(self._key, value, **self._options).asked(durable=True)
+        put = Edits().put(self._key, self._checked(value), **self._options).asked(durable=True)
+        self._refuse_lost_types(value)
         arguments = put.arguments | {"update": begun.ticket, "keeps_expiry": self._keeps_expiry}
         return UpdateAsked(
             put.verb, arguments, lambda told: told["replicated"] is not None,
@@ -86,6 +106,45 @@ class Update:
         """Return the request that lets other updates go ahead, when there is nothing to write."""
         arguments = {"key": self._key, "update": begun.ticket}
         return UpdateAsked(CANCEL, arguments, lambda _: None, portion=f"cancel-{self._tries}")
+
+    def _checked(self, value: Any) -> Any:
+        try:
+            return checked(value, self._schema)
+        except TypeError as error:
+            raise TypeError(
+                f"{full_prefix(self._key)} was not updated, because the function could not take "
+                f"its own result ({error}): return the type with which its parameter is annotated"
+            ) from None
+
+    def _refuse_lost_types(self, value: Any) -> None:
+        for lost in undeclared_in(value, Shape([Any if self._schema is None else self._schema])):
+            if lost.misleads:
+                raise TypeError(
+                    f"{full_prefix(self._key)} was not updated, because the next update would get "
+                    f"{lost.part} as plain data, such as text: annotate the function's parameter "
+                    f"with a type that declares `{lost.annotation}`, as in "
+                    "`def add(total: Decimal | None)`"
+                )
+
+
+def type_taken(function: Callable[[Any], Any]) -> Any:
+    """Return the annotation of the parameter of an update's function, or None if it has none.
+
+    Raises:
+        TypeError: The annotation cannot be evaluated.
+    """
+    try:
+        name = parameters_of(function)[0].name
+    except (ValueError, IndexError):  # Some built-in functions have no signature.
+        return None
+    try:
+        hint = hint_of(function_behind(function), name)
+    except Unresolved as error:
+        raise TypeError(
+            f"the annotation of `{name}` in an update's function cannot be evaluated ({error}): "
+            "define or import its types at the top level of the module"
+        ) from None
+    return None if hint is Any else hint
 
 
 def applied(function: Callable[[Any], Any], value: Any) -> Any:

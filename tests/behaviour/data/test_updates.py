@@ -1,10 +1,15 @@
 """`board.update` loses no concurrent update, and leaves an ordinary entry."""
 
 import asyncio
+from dataclasses import dataclass
+from datetime import date, time, timedelta
+from decimal import Decimal
+from functools import partial
 
+import msgspec
 import pytest
 
-from mesh import Agent, Context, Refused
+from mesh import Agent, Context, Refused, TaskFailed
 from mesh.core.settings import CoreSettings
 from mesh.local.requests.update_requests import TRIES_LIMIT, Update
 from mesh.testing import LocalMesh
@@ -75,6 +80,38 @@ async def slowly(ctx: Context) -> None:
         return (count or 0) + 1000
 
     await ctx.board.update("count", add_many)
+
+
+def take_one(count):
+    if not count:
+        raise ValueError("sold out")
+    return count - 1
+
+
+@agent.workflow(strict=True)
+async def buy(ctx: Context, name: str = "", undoes: bool = False) -> int:
+    await ctx.board.update("count", add_one)
+    try:
+        return await (ctx.options(name=name) if name else ctx).board.update("stock", take_one)
+    except ValueError:
+        if undoes:
+            await ctx.board.delete("count")
+        raise
+
+
+@dataclass
+class Account:
+    total: Decimal
+    days: dict[int, date]
+
+
+def add_price(total: Decimal | None, price: Decimal = Decimal("1.10")):
+    return (total or 0) + price
+
+
+@agent.workflow(strict=True)
+async def pay(ctx: Context) -> Decimal:
+    return await ctx.board.update("total", add_price)
 
 
 @agent.on("findings/")
@@ -241,6 +278,70 @@ def test_a_refused_update_changes_nothing_and_holds_nobody_up(mesh):
     assert refusal(board.update, "", add_one).kind == "BadKey"
     assert board.update("count", add_one) == 2
     assert mesh.now - began < 2, "no lease had to expire"
+
+
+def test_the_function_gets_the_type_of_its_parameter(mesh):
+    def book(account: "Account | None"):
+        account = account or Account(Decimal("1.10"), {7: date(2020, 1, 1)})
+        return Account(account.total * 2, {7: account.days[7] + timedelta(1)})
+
+    board = mesh.client.board
+    assert board.update("total", add_price) == Decimal("1.10")
+    assert board.update("total", partial(add_price, price=Decimal(1))) == Decimal("2.10")
+    assert mesh.client.call(pay) == Decimal("3.20")
+    assert board.get("total") == "3.20"
+    board.update("account", book)
+    assert board.update("account", book) == Account(Decimal("4.40"), {7: date(2020, 1, 3)})
+
+
+def test_a_result_that_would_lose_its_type_is_refused(mesh):
+    def loosely(_: dict | None):
+        return {"total": Decimal(1)}
+
+    board = mesh.client.board
+    lost = Decimal("1.10"), date(2020, 1, 1), time(1), timedelta(1), {7: 1}, Account(Decimal(1), {})
+    for value in *lost, *({"a": [each]} for each in lost):
+        with pytest.raises(TypeError, match="annotate the function's parameter"):
+            board.update("total", lambda _, value=value: value)
+    with pytest.raises(TypeError, match=r"the Decimal at `\$.total`"):
+        board.update("total", loosely)
+    assert board.get("total") is None
+
+
+def test_what_does_not_fit_the_annotation_is_refused(mesh):
+    def spoil(_: Decimal | None):
+        return "much"
+
+    def unknown(_: "Missing"):  # noqa: F821
+        return 1
+
+    board = mesh.client.board
+    board.put("total", [1])
+    with pytest.raises(msgspec.ValidationError, match="default/total is not a valid"):
+        board.update("total", add_price)
+    with pytest.raises(TypeError, match="could not take its own result"):
+        board.update("other", spoil)
+    with pytest.raises(TypeError, match="cannot be evaluated"):
+        board.update("other", unknown)
+    assert (board.get("total"), board.get("other")) == ([1], None)
+
+
+@pytest.mark.parametrize("name", ["", "take"])
+def test_a_redrive_reads_again_for_a_function_that_raised(mesh, name):
+    run = mesh.client.submit(buy, name=name)
+    with pytest.raises(TaskFailed, match="sold out"):
+        run.result()
+    mesh.client.board.put("stock", 5)
+    assert not mesh.client.redrive(run.id)["refused"]
+    assert mesh.client.handle(run.id).result() == 4
+    assert (mesh.client.board.get("stock"), mesh.client.board.get("count")) == (4, 1)
+
+
+def test_a_redrive_is_refused_if_the_handler_has_acted_on_the_functions_error(mesh):
+    run = mesh.client.submit(buy, undoes=True)
+    with pytest.raises(TaskFailed, match="sold out"):
+        run.result()
+    assert "went on to board.write" in mesh.client.redrive(run.id)["refused"][0]["reason"]
 
 
 def test_an_update_obeys_its_keys_policy(mesh):

@@ -19,7 +19,6 @@ from msgspec.msgpack import decode, encode
 
 from mesh.agent import Context, Refused
 from mesh.agent.declaration.actor import QUERY_RETENTION, Actor
-from mesh.agent.signatures.annotations import set_annotations
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import name_digest
@@ -31,6 +30,7 @@ from mesh.integrations.langgraph.threads.thread_writer import (
     ThreadWriter,
     contents_of,
 )
+from mesh.local.values.annotations import set_annotations
 from mesh.local.values.sensitive import InternalPayload
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ import pytest
 from mesh.agent.declaration.actor import as_turn
 from mesh.agent.declaration.generator_handlers import collecting
 from mesh.agent.declaration.quotes import inputs_named_by
-from mesh.agent.signatures.annotations import hints_of, set_annotations, wraps
+from mesh.local.values.annotations import hints_of, set_annotations, wraps
 
 TYPES = {"n": int, "return": AsyncIterator[int]}
 
