@@ -70,6 +70,7 @@ class Vote(msgspec.Struct, frozen=True):
     """Combines answers by taking the one with the most votes.
 
     There is no winner if the vote is tied, or if more members abstain than have given the answer.
+    Missing members of `Context.consult_all` count with the abstainers.
     Without `on`, an object wins only if more than half of the answers equal it.
 
     A vote counts opinions, and not copies. It is refused as ``SameOpinion`` if two of its answers
@@ -88,7 +89,7 @@ class Vote(msgspec.Struct, frozen=True):
             and one in which it is None abstains.
         take: By default, the answer with the most votes is taken. ``median`` takes the middle one
             of numbers, and the lower of two. ``items`` takes each item that more than half of the
-            answers have in their lists, and has no winner if exactly half have one.
+            answers have in their lists or sets, and has no winner if exactly half have one.
     """
 
     weigh: str = ""
@@ -189,7 +190,9 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
     missing: list[str]
     rounds: int
     _leading: Any = msgspec.field(default=UNSET, name="leading")
-    __mesh_added_fields__: ClassVar = ("_leading",)
+    # How many of the missing members were asked by `consult_all`, if any were.
+    _absent: int | UnsetType = msgspec.field(default=UNSET, name="absent")
+    __mesh_added_fields__: ClassVar = ("_leading", "_absent")
 
     def __repr__(self) -> str:
         fields = zip(self.__struct_encode_fields__, msgspec.structs.astuple(self), strict=True)
@@ -207,14 +210,17 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
 
         Reading it raises `Refused` with the kind ``NoWinner`` if a vote is tied, if its
         abstainers outnumber its winner, or if an object lacks a majority. In JSON it is then null.
+        Missing members of `Context.consult_all` count with the abstainers.
         """
         if lack := lack_of_winner(self):
             ask = "pass escalate=True to ask a person" if self.rounds else "ask more members"
             if self.decided_by == "items" and lack == NO_MAJORITY:
                 ask = "let the members list names or ids"
+            elif self._absent and not self.is_tie and lack != NO_MAJORITY:
+                ask = "see in `mesh why` what became of them and ask again"
             elif not self.rounds and isinstance(made_plain(self.leading), Mapping):
                 ask = "compare only one field, as in Vote(on='verdict')"
-            is_silent = not self.is_tie and lack != NO_MAJORITY
+            is_silent = bool(self.abstentions) and not self.is_tie and lack != NO_MAJORITY
             raise Refused(
                 NO_WINNER,
                 f"{lack}, so there is no choice: {ask}, or read `leading` in the result of "
@@ -245,6 +251,9 @@ def lack_of_winner(tally: Tally) -> str:
     votes, silent = tally.counts[0].votes if tally.counts else 0, len(tally.abstentions)
     if tally.decided_by in ("median", "items"):
         votes = len(tally.votes)
+    if (absent := tally._absent or 0) and absent + silent > votes:  # noqa: SLF001
+        who = "the missing members" + " and the abstainers" * bool(silent)
+        return f"{who} outnumber the winner by {absent + silent} to {votes}"
     if silent > votes:
         return f"the abstainers, who returned None, outnumber the winner by {silent} to {votes}"
     return NO_MAJORITY if tally._choice is None and tally.leading is not None else ""  # noqa: SLF001

@@ -12,7 +12,6 @@ import msgspec
 
 from mesh.agent.context import counting
 from mesh.agent.current import current_context
-from mesh.local.ipc import value_encoding
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -69,8 +68,7 @@ def same_answer(one: object, other: object) -> bool:
         TypeError: A value could not be the result of a skill.
     """
     ctx = current_context()
-    plain = [value_encoding.made_plain(each) for each in (one, other)]
-    first, second = counting.keys_among(plain, lambda it: ctx is None or ctx._follows(it))  # noqa: SLF001
+    first, second = counting.keys_among([one, other], lambda it: ctx is None or ctx._follows(it))  # noqa: SLF001
     return first == second
 
 

@@ -126,7 +126,10 @@ class Rule(Enum):
     VOTERS_AGENTS = 15
     """The votes of a decision are encoded with their `agent`."""
     OPINIONS = 15
-    """A call records whose opinion its result is, and a `Vote` refuses copies of one opinion."""
+    """A call records whose opinion its result is, and a `Vote` refuses copies of one opinion.
+
+    Equal decimals are one answer, however they are spelled.
+    """
     OBJECT_MAJORITY = 15
     """An object wins a `Vote` only if more than half of the answers equal it."""
 

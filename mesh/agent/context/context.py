@@ -579,7 +579,8 @@ class Context(Contributing):
 
         An agent that declines abstains, so its answer's value is None. One that fails, or stays
         away for 30 s, is left out, and this task's result is marked incomplete. A `tally` of the
-        answers lists it as missing. `feedback` scores an answer.
+        answers lists it as missing, and counts it against the winner. One that goes away while it
+        answers is awaited for five minutes. `feedback` scores an answer.
 
         Raises:
             Refused: ``TooFewAgents`` if fewer than two can be asked, or a child was not accepted.

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import UNSET
 
 from mesh.agent.combining import Answer, Count, DecidedBy, Tally, lack_of_winner
+from mesh.agent.context.equal_decimals import spelled_alike
 from mesh.agent.jobs import authors
 from mesh.agent.outcome import Result
 from mesh.definitions.equal_answers import (
@@ -92,11 +93,14 @@ def earlier_key(value: Any) -> str:
     return json.dumps(plain, sort_keys=True, default=str)
 
 
-def keys_among(answers: Sequence[Any], follows: Callable[[Rule], bool]) -> list[Hashable]:
-    """Returns a key for each plain value, by the rules that a run follows.
+def keys_among(values: Sequence[Any], follows: Callable[[Rule], bool]) -> list[Hashable]:
+    """Returns a key for each value, by the rules that a run follows.
 
     Case counts in words that have a digit, and among the values that differ in a unit.
     """
+    answers = [made_plain(each) for each in values]
+    if follows(Rule.OPINIONS):
+        answers = spelled_alike(values, answers)
     if not follows(Rule.SPELLING):
         return [answer_key(each) for each in answers]
     keys = _keys_by_units(answers)
@@ -157,10 +161,12 @@ class Poll:
         missing: list[str],
         follows: Callable[[Rule], bool],
         on: str | None = None,
+        absent: int = 0,
     ) -> None:
         """Takes the members that have returned something, and the names of the others.
 
-        With `on`, every answer that does not abstain has that field.
+        With `on`, every answer that does not abstain has that field. `absent` of the `missing`
+        members were asked by `consult_all`, and count against the winner as abstainers do.
         """
         self.follows, is_earlier = follows, not follows(Rule.TALLY)
         given = [(each.answer, each) for each in members if each.answer is not None]
@@ -171,6 +177,7 @@ class Poll:
         self.names = [member.name for _, member in counted]
         self.abstentions = [each.name for each in members if abstains(each.answer)]
         self.missing = missing
+        self._absent = absent
         self.answers = [answer for answer, _ in counted]
         self.values = [
             it.value if on is None or abstains(it) else field_of(it.value, on)
@@ -194,7 +201,7 @@ class Poll:
     def _keys_of(self, values: Sequence[Any]) -> list[Hashable]:
         if self._is_earlier:
             return [earlier_key(each) for each in values]
-        return keys_among([made_plain(each) for each in values], self.follows)
+        return keys_among(values, self.follows)
 
     @property
     def is_agreed(self) -> bool:
@@ -267,7 +274,7 @@ class Poll:
         )
         if not self.follows(Rule.WINNERS):
             return tally
-        tally = msgspec.structs.replace(tally, _leading=choice)
+        tally = msgspec.structs.replace(tally, _leading=choice, _absent=self._absent or UNSET)
         if self.is_silent:
             tally = msgspec.structs.replace(tally, counts=[], votes=[], dissent=[], margin=0.0)
         return msgspec.structs.replace(tally, _choice=None) if lack_of_winner(tally) else tally

@@ -62,7 +62,8 @@ async def consult_all(
         reason = str(error).partition("\n")[0]
         ctx.missing.append(f"the answer of {agent} to {name}: {reason}")
     for answer in answers.values():
-        authors.remember(answer, replace(authors.source_of(answer), missing=tuple(errors)))
+        source = replace(authors.source_of(answer), missing=tuple(errors), is_of_panel=True)
+        authors.remember(answer, source)
     return answers
 
 

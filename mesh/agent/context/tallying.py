@@ -112,17 +112,19 @@ def _poll(ctx: Caller, answers: Iterable[Any], how: Best | Vote | Deliberate) ->
             answer = None if each is None else answer_of(each, stated=stated)
             members.append(Member(answer, index, origin.source.skill))
     sources = [_source_of(origin) for origin in origins]
-    missing += dict.fromkeys(agent for source in sources for agent in source.missing)
+    absent = list(dict.fromkeys(agent for source in sources for agent in source.missing))
+    missing += absent
     on = how.on if isinstance(how, Vote) else None
     if isinstance(how, Vote) and follows(Rule.OPINIONS):
         _refuse_copies([sources[it.index] for it in members if not abstains(it.answer)])
     if on is not None and (lacking := _without_field(members, on)):
         members = [each for each in members if each not in lacking]
         missing += [each.name for each in lacking]
+        absent += [each.name for each in lacking if sources[each.index].is_of_panel]
         gaps += [f"the answer of {each.name} has no field {on!r}" for each in lacking]
     if on is not None:
         members = [_abstaining_if_unset(each, on) for each in members]
-    poll = Poll(members, missing, follows, on)
+    poll = Poll(members, missing, follows, on, len(absent))
     if errors and not (poll.answers or isinstance(how, Deliberate)):
         raise ctx._joined_error(errors)  # noqa: SLF001
     known = set(ctx.missing)  # The same list may be counted in several ways.

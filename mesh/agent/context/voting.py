@@ -1,6 +1,6 @@
 """The ways in which a `Vote` takes its choice: the commonest answer, a median, or item by item."""
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence, Set
 from decimal import Decimal
 from typing import Any
 
@@ -10,6 +10,7 @@ from mesh.agent.combining import Count, Tally, Vote, lack_of_winner
 from mesh.agent.context.counting import Poll, keys_among, named, rounded
 from mesh.definitions.replay_rules import Rule
 from mesh.local.ipc.value_encoding import made_plain
+from mesh.local.stable_sets import in_order
 from mesh.local.values.decimal_texts import DecimalText
 
 MEDIAN, ITEMS = "median", "items"
@@ -34,11 +35,7 @@ def _is_object(value: Any) -> bool:
 def _median(poll: Poll, weights: Sequence[float]) -> Tally:
     """Returns the tally of the lowest answer that has half of the weight at or below it."""
     numbers = [_number(value) for value in poll.values]
-    if others := [name for name, it in zip(poll.names, numbers, strict=True) if it is None]:
-        raise ValueError(
-            f"a median needs numbers, but the answer of {named(others)} is none: give the skill a "
-            "return type, and name the field of an object with on="
-        )
+    _refuse_unfit(poll, [it is not None for it in numbers], "a median needs numbers", "float")
     order = sorted(range(len(numbers)), key=lambda place: numbers[place] or 0)
     total, below = rounded(sum(weights)), 0.0
     for place in order:
@@ -46,6 +43,30 @@ def _median(poll: Poll, weights: Sequence[float]) -> Tally:
         if rounded(2 * below) >= total:
             break
     return poll.tally(poll.values[place], "median", weights)
+
+
+def _refuse_unfit(poll: Poll, fits: Sequence[bool], need: str, wanted: str) -> None:
+    """Refuses the answers that do not fit, and says what they are without quoting them."""
+    members: dict[tuple[str, str], list[str]] = {}
+    for name, value, is_fit in zip(poll.names, poll.values, fits, strict=True):
+        if not is_fit:
+            members.setdefault(_described(value, wanted), []).append(name)
+    if members:
+        found = [f"the answer of {named(names)} is {kind}" for (kind, _), names in members.items()]
+        fixes = dict.fromkeys(fix for _, fix in members)
+        raise ValueError(f"{need}, but {', and '.join(found)}: {', and '.join(fixes)}")
+
+
+def _described(value: Any, wanted: str) -> tuple[str, str]:
+    """Returns what an unfit answer is, and what to do about it."""
+    if value is None:
+        return "Answer(None)", "return a bare None to abstain"
+    if isinstance(value, float | Decimal) and Decimal(value).is_nan():
+        return "NaN", "return a bare None to abstain"
+    if _is_object(value):
+        return "an object", "name one of its fields with on="
+    kind = "Decimal" if isinstance(value, DecimalText) else type(value).__name__
+    return f"of the type {kind}", f"declare the answer's type in the skill, such as {wanted}"
 
 
 def _number(value: Any) -> Decimal | None:
@@ -56,15 +77,13 @@ def _number(value: Any) -> Decimal | None:
 
 def _items(poll: Poll, weights: Sequence[float]) -> Tally:
     """Returns the tally of the items that more than half of the weight has listed."""
-    pairs = zip(poll.names, poll.values, strict=True)
-    if others := [name for name, it in pairs if not isinstance(it, list | tuple)]:
-        raise ValueError(
-            f"a vote on items needs lists, but the answer of {named(others)} is none: give the "
-            "skill a return type, and name the field of an object with on="
-        )
-    listed = [(member, item) for member, items in enumerate(poll.values) for item in items]
+    fits = [isinstance(it, list | tuple | Set) for it in poll.values]
+    _refuse_unfit(poll, fits, "a vote on items needs lists or sets", "list[str]")
+    # A replay in another process has to find the items of a set in the same order.
+    lists = [in_order(it) if isinstance(it, Set) else it for it in poll.values]
+    listed = [(member, item) for member, items in enumerate(lists) for item in items]
     backers: dict[Hashable, dict[int, Any]] = {}
-    keys = keys_among([made_plain(item) for _, item in listed], poll.follows)
+    keys = keys_among([item for _, item in listed], poll.follows)
     for key, (member, item) in zip(keys, listed, strict=True):
         backers.setdefault(key, {}).setdefault(member, item)
     counts = [

@@ -31,12 +31,14 @@ class Source(msgspec.Struct, frozen=True):
     Attributes:
         opinion: A digest that only copies of one opinion share, or empty bytes.
         missing: The agents that `consult_all` has asked together with this one, and that failed.
+        is_of_panel: Whether `consult_all` has made the call.
     """
 
     skill: str = ""
     task: str = ""
     opinion: bytes = b""
     missing: tuple[str, ...] = ()
+    is_of_panel: bool = False
 
 
 UNKNOWN = Source()

@@ -160,6 +160,12 @@ A, B, C = ({"verdict": name} for name in "abc")
             ["x", "y"],
             [["Y", "z", "z"]],
         ),
+        (
+            [{"y", "x"}, frozenset("xyz"), ["y"]],
+            Vote(take="items"),
+            ["x", "y"],
+            [set("xyz"), ["y"]],
+        ),
         ([[], [], ["x"]], Vote(take="items"), [], [["x"]]),
         ([{"ids": [1]}, {"ids": [1], "why": ""}], Vote(on="ids", take="items"), [1], []),
     ],
@@ -200,14 +206,66 @@ def test_there_is_no_choice_without_a_winner(mesh, answers, how, text):
         ([A], Vote(on=["verdict"]), "the name of one field"),
         ([1], Vote(take="mean"), "median or items"),
         ([1], Vote("record", take="median"), "cannot weigh"),
-        ([1, "2"], Vote(take="median"), "answer of member 1"),
+        ([1, "2"], Vote(take="median"), "answer of member 1 is of the type str: declare"),
+        ([A, A], Vote(take="median"), "member 0, member 1 is an object: name one of its fields"),
+        ([1, Answer(None)], Vote(take="median"), "is Answer(None): return a bare None"),
+        ([1, Decimal("NaN")], Vote(take="median"), "is NaN"),
         ([1, True], Vote(take="median"), "needs numbers"),
-        ([1, float("nan")], Vote(take="median"), "needs numbers"),
-        ([["x"], "x"], Vote(take="items"), "needs lists"),
+        (
+            [1, float("nan")],
+            Vote(take="median"),
+            "needs numbers, but the answer of member 1 is NaN",
+        ),
+        ([["x"], "x"], Vote(take="items"), "needs lists or sets, but the answer of member 1 is of"),
     ],
 )
 def test_answers_that_do_not_fit_the_vote_are_an_error(mesh, answers, how, text):
     assert text in str(tally_of(mesh, answers, how))
+
+
+PRICES = [Decimal(20), Decimal("9.50"), Decimal("9.5")]
+
+
+@pytest.mark.parametrize(
+    ("answers", "how", "votes"),
+    [
+        (PRICES, Vote(), 2),
+        ([Finding("", "", it) for it in PRICES], Vote(), 2),
+        ([Finding("", "", it) for it in PRICES], Vote(on="amount"), 2),
+        ([[it] for it in PRICES], Vote(take="items"), 2),
+        ([*PRICES, "9.50"], Vote(), 3),
+        (["9.50", "9.5"], Vote(), 1),
+        ([Finding(str(it), "", it) for it in PRICES], Vote(), 1),
+        ([Decimal(10**40), Decimal(10**40 + 1), Decimal("sNaN")], Vote(), 1),
+    ],
+)
+def test_equal_decimals_are_one_answer_and_texts_stay_texts(mesh, answers, how, votes):
+    assert tally_of(mesh, answers, how).counts[0].votes == votes
+
+
+def test_decimals_of_the_last_release_differ_by_their_spelling(mesh):
+    with runs_begin_in(EARLIER):
+        assert len(tally_of(mesh, PRICES, Vote()).counts) == 3
+
+
+def test_equal_decimals_of_a_skill_that_is_called_by_name_are_one_answer():
+    caller = Agent("caller")
+
+    @caller.skill
+    def price(place: int) -> Decimal:
+        return PRICES[place]
+
+    @caller.workflow(retries=0)
+    async def priced(ctx: Context) -> str:
+        return await ctx.combine([await ctx.consult("price", place=at) for at in range(3)], Vote())
+
+    with LocalMesh(peers=1, agents=[caller], seed=1) as mesh:
+        assert mesh.client.call("priced") == "9.50"
+
+
+def test_missing_members_of_another_list_do_not_outnumber_the_winner(mesh):
+    answers = [A, RuntimeError("down"), RuntimeError("down"), {"why": ""}, {"why": ""}]
+    assert tally_of(mesh, answers, Vote(on="verdict")).choice == "a"
 
 
 def test_an_answer_without_the_field_is_a_missing_member(mesh):

@@ -1,8 +1,11 @@
 """`ctx.consult_all` gets one answer from each agent, and nobody answers in another's place."""
 
+from typing import Any
+
+import msgspec
 import pytest
 
-from mesh import Agent, Answer, Context, NoRetry, Refused, Result, TaskFailed, Vote
+from mesh import Agent, Answer, Context, NoRetry, Refused, Result, Tally, TaskFailed, Vote
 from mesh.testing import LocalMesh, explore, replay
 from protocols.versions import INTRODUCED, NEWEST_VERSION
 from tests.support.swarms.jurors import WAYS, apart, hosting, juror, jury, ran
@@ -93,6 +96,58 @@ def test_an_agent_that_fails_is_missing_and_nobody_stands_in(broken):
     assert outcome.incomplete
     assert "the answer of d to check" in story["error"]["message"]
     assert [ran[name] for name in "abc"] == [1, 1, 1]
+
+
+YES, DOWN = {"verdict": "yes"}, NoRetry("no credit")
+
+
+@pytest.mark.parametrize(
+    ("said", "text"),
+    [
+        ([YES, DOWN, DOWN, DOWN, DOWN], "the missing members outnumber the winner by 4 to 1"),
+        ([YES, DOWN, {"verdict": None}], "the missing members and the abstainers outnumber"),
+        ([YES, DOWN, {"why": ""}], "the missing members outnumber the winner by 2 to 1"),
+        ([YES, YES, DOWN, DOWN], "yes"),
+    ],
+)
+def test_missing_members_count_against_the_winner_as_abstainers_do(said, text):
+    caller = Agent("caller")
+
+    @caller.workflow(retries=0)
+    async def settle(ctx: Context) -> str:
+        answers = await ctx.consult_all("check", claim="it is safe")
+        tally = await ctx.tally(answers, Vote(on="verdict"))
+        stored = msgspec.json.decode(msgspec.json.encode(tally), type=Tally)
+        assert stored.leading == "yes"
+        try:
+            return stored.choice
+        except Refused as error:
+            return f"{error.kind}: {error.message}"
+
+    jurors = [juror(f"j{at}", says=it) for at, it in enumerate(said)]
+    with LocalMesh(peers=1, agents=[caller, *jurors], seed=1) as mesh:
+        assert mesh.client.call("settle").startswith(text if text == "yes" else f"NoWinner: {text}")
+
+
+@pytest.mark.parametrize(("options", "is_awaited"), [({}, True), ({"deadline": 20}, False)])
+@pytest.mark.slow
+def test_an_agent_that_goes_while_it_answers_is_awaited_until_the_deadline(options, is_awaited):
+    slow = Agent("b")
+
+    @slow.skill
+    async def check(ctx: Context, claim: str) -> Any:
+        ran["b"] += 1
+        await ctx.sleep(10)
+        return "b"
+
+    with apart(lead, juror("c", "none"), juror("a", "none"), slow) as mesh:
+        handle = mesh.connect("peer-1").submit("workflow", options=options)
+        while not ran["b"]:
+            mesh.run(1)
+        mesh.kill("peer-4")
+        mesh.run(60)
+        mesh.restart("peer-4")
+        assert handle.result()["missing"] == ([] if is_awaited else ["b"])
 
 
 def test_the_call_fails_if_every_agent_does():
