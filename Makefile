@@ -80,6 +80,12 @@ test-long: $(STAMP) ## run the third tier, the seeds that once failed, and older
 durations: $(STAMP) ## record the durations that decide the tiers; PYTEST_ARGS may name folders
 	$(QUICK_TESTS) --record-durations $(PYTEST_ARGS)
 
+.PHONY: coverage
+coverage: $(STAMP) ## record what the tests execute, for the tiers and test-changed; a rerun resumes
+	$(QUICK_TESTS) -p tests.measuring --tier=1 --tier=2 $(PYTEST_ARGS) || [ $$? = 5 ]
+	$(BIN)/python -m tests.executed_lines
+	rm -r build/coverage
+
 .PHONY: check
 check: lint ## lint, then run every test, also the slow ones; a rerun resumes; CHECK_ARGS=--help
 	@$(BIN)/python -m tests.check --jobs $(PYTEST_WORKERS) $(CHECK_ARGS) $(PYTEST_ARGS)

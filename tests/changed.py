@@ -1,8 +1,10 @@
 """Prints the test modules that a change touches. `make test-changed` runs them.
 
-Nearly every test imports the whole core, so following all imports would select all tests. A changed
-file selects the tests that import it directly or through their rigs, the unit tests of its folder,
-and the tests that are named after it or its folder. The checks of the repository always run.
+A changed file selects the tests that have run one of its functions (`tests/executed.py`). If it has
+none on record, because it is new or only declares things, the files that import it stand in. New
+tests and tests of real peers are not on record, so it also selects the tests that import it
+directly or through their rigs, the unit tests of its folder, and the tests that are named after it
+or its folder. The checks of the repository always run.
 """
 
 import argparse
@@ -12,6 +14,7 @@ import re
 import subprocess
 from pathlib import PurePosixPath
 
+from tests import executed
 from tests.support.paths import ROOT
 from tests.support.tree import PACKAGES, name_of
 
@@ -28,9 +31,12 @@ def changed_since(base):
     return "".join(outputs).splitlines()
 
 
-def touched(changed, sources):
-    """Return the test modules that some files touch, given the text of all tests and rigs."""
-    imports = {path: _imports(text) for path, text in sources.items()}
+def touched(changed, texts, modules_by_file):
+    """Return the test modules that some files touch, given the text of all Python files."""
+    imports = {path: _imports(text) for path, text in texts.items()}
+    unknown = {_module_name(path) for path in changed if path not in modules_by_file}
+    running = {*changed, *(path for path in modules_by_file if unknown & imports.get(path, set()))}
+    sources = {path: text for path, text in texts.items() if not path.startswith(PACKAGES)}
     reached, new = set(), set(changed)
     while new:
         reached |= new
@@ -42,7 +48,7 @@ def touched(changed, sources):
             for path in sources.keys() - reached
             if imports[path] & names or any(f'{file}"' in sources[path] for file in files)
         }
-    folders = {ALWAYS}
+    folders = {ALWAYS}.union(*(modules_by_file.get(path, ()) for path in running))
     folders |= {path.removesuffix("/conftest.py") for path in reached}
     if any(path.endswith(".md") or path.startswith("docs/") for path in changed):
         folders.add("tests/system/docs")
@@ -54,7 +60,7 @@ def touched(changed, sources):
         for test in map(PurePosixPath, sorted(sources))
         if test.name.startswith("test_")
         and (
-            any(test.is_relative_to(folder) for folder in folders)
+            folders & {str(test), *map(str, test.parents)}
             or test.parent in mirrors
             or subjects & {test.stem.removeprefix("test_"), test.parent.name}
         )
@@ -82,6 +88,9 @@ if __name__ == "__main__":
         files = changed_since(arguments.base)
     except subprocess.CalledProcessError:
         parser.error(f"git cannot compare with {arguments.base!r}: name a commit or a branch")
-    paths = [*ROOT.glob("tests/**/*.py"), *ROOT.glob("docs/examples/**/*.py")]
-    tests = touched(files, {name_of(path): path.read_text() for path in paths})
+    paths = [
+        it for top in (*PACKAGES, "tests", "docs/examples") for it in ROOT.glob(f"{top}/**/*.py")
+    ]
+    python = {name_of(path): path.read_text() for path in paths}
+    tests = touched(files, python, executed.recorded().modules_by_file)
     print(json.dumps(tests) if arguments.json else "\n".join(tests))

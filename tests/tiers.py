@@ -1,12 +1,14 @@
-"""Divides the tests that are not marked ``slow`` into three tiers, by their recorded durations.
+"""Divides the tests that are not marked ``slow`` into three tiers, by their durations and lines.
 
-1. `make test` gives each area an allowance of seconds, and spends it on the quick tests of those
-   modules that check the most in that time.
+1. `make test` runs the quick tests of those modules that execute the most lines in its time, and
+   of at least one module in each area. An area whose lines are not measured has an allowance of
+   seconds instead, and spends it on the modules with the most cases in that time.
 2. `make test-more` runs all that is in neither of the other tiers, including new modules.
-3. `make sweep` runs the longest tests, and the further cases of those that have many. Every module
-   keeps a test in the first two tiers, and the checks of compatibility and tidiness all stay there.
+3. `make test-long` runs the longest tests, the further cases of those that have many, and the
+   *spare* ones, which are long and execute no line of their own. Every module keeps a test in the
+   first two tiers, and the checks of compatibility and tidiness all stay there.
 
-The durations are committed, so every machine runs the same tests.
+Both records are committed, so every machine runs the same tests.
 """
 
 import random
@@ -14,7 +16,7 @@ from collections import defaultdict
 
 from tests.durations import function_of
 
-AREA_S, BEHAVIOUR_AREA_S = 2.5, 8.0
+AREA_S = 2.5
 IMPORT_S = 0.25
 """About what it costs to collect a module with cold caches."""
 ALWAYS_FIRST = ("tests/system/docs/test_readme.py", "tests/verification/costs/test_budgets.py")
@@ -33,12 +35,13 @@ def area_of(path):
 
 
 class Tiers:
-    """The tiers that follow from some durations. The seed chooses among the cases of a test."""
+    """The tiers that follow from the records. The seed chooses among the cases of a test."""
 
-    def __init__(self, modules, seed):
+    def __init__(self, modules, executed, seed):
         self._modules = modules
         self._seed = seed
-        self._first = set(_first_modules(modules))
+        self._spare = executed.spare
+        self._first = {*executed.first_tier, *_first_without_lines(modules, executed.first_tier)}
 
     def has_first_tier(self, path):
         """Return whether the first tier needs a module."""
@@ -47,6 +50,8 @@ class Tiers:
     def of_cases(self, cases, is_sweep=False):
         """Return the tier of each case of one test function. A sweep is a sample already."""
         path, name = function_of(cases[0])
+        if f"{path}::{name}" in self._spare and not path.startswith(ALWAYS_FIRST):
+            return dict.fromkeys(cases, 3)
         module = self._modules.get(path)
         long = module.long.get(name) if module else None
         if long is None or path.startswith(ALWAYS_FIRST):
@@ -60,8 +65,8 @@ class Tiers:
         shuffled = random.Random(f"{self._seed}/{name}").sample(cases, len(cases))
         return {case: 2 if place < kept else 3 for place, case in enumerate(shuffled)}
 
-    def select(self, items, tier):
-        """Return those of pytest's items that are in a tier."""
+    def select(self, items, wanted):
+        """Return those of pytest's items that are in one of some tiers."""
         functions, tiers = defaultdict(list), {}
         for item in items:
             if not item.get_closest_marker("slow"):
@@ -69,18 +74,17 @@ class Tiers:
         for cases in functions.values():
             is_sweep = cases[0].get_closest_marker("sweep") is not None
             tiers |= self.of_cases([case.nodeid for case in cases], is_sweep)
-        return [item for item in items if tiers.get(item.nodeid) == tier]
+        return [item for item in items if tiers.get(item.nodeid) in wanted]
 
 
-def _first_modules(modules):
-    areas = defaultdict(list)
+def _first_without_lines(modules, chosen):
+    areas, measured = defaultdict(list), {area_of(path) for path in chosen}
     for path, module in modules.items():
-        if module.quick.count and path.startswith("tests/"):
+        if module.quick.count and path.startswith("tests/") and area_of(path) not in measured:
             seconds = module.quick.seconds + IMPORT_S
             areas[area_of(path)].append((seconds / module.quick.count, seconds, path))
-    for area, choices in areas.items():
-        left_s = BEHAVIOUR_AREA_S if area.startswith("tests/behaviour/") else AREA_S
-        left_s = max(left_s, min(seconds for _, seconds, _ in choices))
+    for choices in areas.values():
+        left_s = max(AREA_S, min(seconds for _, seconds, _ in choices))
         for _, seconds, path in sorted(choices):
             if seconds <= left_s:
                 left_s -= seconds
