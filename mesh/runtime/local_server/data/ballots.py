@@ -21,6 +21,7 @@ import msgspec
 from mesh.core.peer import PeerCore
 from mesh.definitions.limits import DRAWN_MARK, OUTAGE_LINE, VOTER_PRINCIPAL
 from mesh.local.deciding import NOTES, SHARED_SOURCE, SHARED_SOURCES, shared_text
+from mesh.local.messages import INCOMPLETE
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.ballot_queue import Line
@@ -65,7 +66,7 @@ from protocols.voting.commands import (
 from protocols.voting.counting.parties import behind
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
-from protocols.voting.requests import CLOSE_MOST_MS, ORIGIN_LIMIT
+from protocols.voting.requests import CLOSE_MOST_MS, FOURTH_REQUEST, ORIGIN_LIMIT
 from protocols.voting.rules import CERTIFIED
 from protocols.wire import NAME_LIMIT, encode
 
@@ -657,7 +658,9 @@ class BallotService:
         if not is_from_here or {*replicas} <= {*sources}:
             sources = merged(sources, replicas, answering.replicas)
         agent = self._core.tasks.voter_agent(end.task)
-        if end.state == "done":
+        # A certificate cannot show a gap, so an answer that has one must not count.
+        has_gap = end.error_kind == INCOMPLETE and self._core.version.allows(FOURTH_REQUEST)
+        if end.state == "done" and not has_gap:
             cast = CastAnswer(
                 ballot, bytes(end.value), end.confidence, sources=sources, agent=agent
             )
@@ -667,7 +670,7 @@ class BallotService:
             CastAnswer(
                 ballot,
                 b"",
-                reason=f"{end.state}: {end.error_message}"[:256],
+                reason=f"{'incomplete' if has_gap else end.state}: {end.error_message}"[:256],
                 is_invalid=end.error_kind == "InvalidOutput",
                 is_cut_short=True,
                 is_outage=re.search(OUTAGE_LINE, end.error_message) is not None,
