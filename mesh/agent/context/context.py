@@ -899,7 +899,7 @@ class Context(Contributing):
 
         Raises:
             TaskFailed: A child ended without a result. With `return_exceptions`, the error is put
-                in the list instead.
+                in the list instead, and is one of this handler's `gaps`.
         """
         if fail_fast and return_exceptions:
             raise ValueError(
@@ -912,7 +912,7 @@ class Context(Contributing):
                 waits = [self._result_of(child, outlives_race=False) for child in children]
                 return self._rated(list(await self.gather(*waits, fail_fast=True)), children)
             values = self._rated(await self._wait_for(children), children)
-            return values if return_exceptions else _raised(values)
+            return self._tolerated(values, children) if return_exceptions else _raised(values)
         if fail_fast:
             step_runner.needs_withdrawal("fail_fast")
         with self._place(skill) as place:
@@ -922,7 +922,7 @@ class Context(Contributing):
         values = self._values_of(calls, skill)
         errors = [value for value in values if isinstance(value, Exception)]
         if return_exceptions or not errors:
-            return self._rated(values, calls.children)
+            return self._tolerated(self._rated(values, calls.children), calls.children)
         step_runner.causes.join(errors[0], errors[1:])
         calls.cancel_others()
         raise errors[0]
@@ -1340,6 +1340,13 @@ class Context(Contributing):
         rated = confidence.attached(values, list(map(self._confidence_of, children)))
         authors.attach(rated, list(map(authors.Origin, values, map(_source_of, children))))
         return rated
+
+    def _tolerated(self, values: list[Any], children: list["Child"]) -> list[Any]:
+        """Returns the values of a `map`, and notes each error among them as a gap."""
+        for value, child in zip(values, children, strict=True):
+            if isinstance(value, Exception) and self._follows(Rule.GAPS):
+                self._gaps.note(Gap(task=child.id, skill=child.skill, missing=text_of(value)))
+        return values
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
         """Waits for the next parts of a child's stream, or returns None once it has ended."""

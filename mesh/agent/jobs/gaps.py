@@ -38,7 +38,7 @@ class Gaps:
         """Returns the gaps by skill, in the order in which they were noted."""
         return [gap for by_task in self._by_skill.values() for gap in by_task.values()]
 
-    def lacking(self, own: Iterable[str], earlier: Iterable[str]) -> list[str]:
+    def lacking(self, own: Sequence[str], earlier: Iterable[str]) -> list[str]:
         """Returns a line for each thing that the handler's result lacks.
 
         Args:
@@ -47,8 +47,12 @@ class Gaps:
         """
         if self.are_accepted:
             return list(own)
-        used = [_line_of(list(by_task.values())) for by_task in self._by_skill.values()]
-        return [*earlier, *own, *used]
+        named = {line.partition(": ")[2] for line in own}  # A tally names a map's errors too.
+        used = (
+            [it for it in each.values() if it.missing not in named]
+            for each in self._by_skill.values()
+        )
+        return [*earlier, *own, *(_line_of(gaps) for gaps in used if gaps)]
 
 
 def carried(lines: Iterable[str]) -> list[str]:

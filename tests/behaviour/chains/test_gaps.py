@@ -145,3 +145,30 @@ def test_a_report_says_that_it_lists_only_some(mesh, monkeypatch):
 def test_a_report_has_no_new_key_without_gaps(mesh):
     whole = mesh.client.board.post({"scans/4": 4}).wait(timeout=60)
     assert "incomplete" not in msgspec.to_builtins(whole)
+
+
+adder = Agent("adder")
+
+
+@adder.skill(retries=0)
+def source(number: int) -> int:
+    return 6 // number
+
+
+async def add_up(ctx: Context, accepts: bool) -> int:
+    if accepts:
+        ctx.accept_gaps()
+    parts = await ctx.map(source, [{"number": it} for it in range(3)], return_exceptions=True)
+    return sum(part for part in parts if isinstance(part, int))
+
+
+adder.skill(name="plain_sum")(add_up)
+adder.workflow(name="durable_sum")(add_up)
+
+
+def test_an_error_that_a_map_returns_is_a_gap():
+    with LocalMesh(agents=[adder]) as mesh:
+        for skill in ("plain_sum", "durable_sum"):
+            for accepts in (False, True):
+                outcome = mesh.client.submit(skill, accepts=accepts).outcome()
+                assert (outcome.value, outcome.incomplete) == (9, not accepts)
