@@ -36,7 +36,7 @@ class VoterAgents:
     """Chooses and remembers the agent for each task by which this peer answers a ballot."""
 
     def __init__(self) -> None:
-        self._voters = OrderedDict[str, _Voter]()
+        self._voters: OrderedDict[str, _Voter] = OrderedDict()
 
     def seat(self, task: str, place: int) -> None:
         """Record the place of a task's voter among those of its ballot."""

@@ -23,8 +23,9 @@ EXPLORED = []
 ELSEWHERE = [
     ("build/use-models.md", "# gemini_agent.py"),
     ("build/use-models.md", "# gemini_graph.py"),
+    ("build/decide.md", "# claims.py"),
 ]
-"""test_gemini_page.py explores these."""
+"""test_gemini_page.py and tests/behaviour/market/test_jury_example.py explore these."""
 
 
 def example(page, *markers, assumed=dict, with_all=False, **options):
