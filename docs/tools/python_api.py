@@ -183,7 +183,7 @@ def _definition(path: str) -> Iterator[str]:
             parts = [_typed(f.name, f.annotation, f.value) for f in fields]
             code.append(_call(name, ["*"] * ("kw_only" in found.keywords) + parts))
     elif "total" in getattr(found, "keywords", ()):
-        keys = (_typed(key.name, key.annotation) for key in members.values())
+        keys = (_double_quoted(_typed(key.name, key.annotation)) for key in members.values())
         body = "\n    ".join([f"class {name}(TypedDict, total=False):", *keys])
         code = ["\n\n\n".join([*code, body])]
     elif path in contents()["errors"]:
