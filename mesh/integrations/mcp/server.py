@@ -28,11 +28,11 @@ from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 from mesh.client import AsyncClient
 from mesh.client.served_votes import OpenVotes
 from mesh.integrations.mcp.media import blocks_of
+from mesh.integrations.mcp.meta_keys import INCOMPLETE_KEY
 from mesh.integrations.mcp.offer import Offer, Offered, with_items
 from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
 from mesh.integrations.mcp.toolsets import tool
 from mesh.integrations.mcp.toolsets.selection import Selection
-from mesh.integrations.mcp.values import INCOMPLETE_KEY
 from mesh.local.errors import MeshError
 from mesh.local.values.json_values import json_bytes
 

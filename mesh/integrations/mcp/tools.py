@@ -29,9 +29,9 @@ from mesh.integrations.mcp.errors import (
     ServerUnavailable,
     ToolFailed,
 )
+from mesh.integrations.mcp.meta_keys import INCOMPLETE_KEY
 from mesh.integrations.mcp.tracebacks import without_traceback
 from mesh.integrations.mcp.values import (
-    INCOMPLETE_KEY,
     WRAPPER,
     description_of,
     drops_media,

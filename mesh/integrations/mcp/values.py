@@ -17,8 +17,6 @@ DESCRIPTION_LIMIT = 8 * 1024
 """These three limits are in bytes. Their sum is below the size that peers allow for a skill."""
 WRAPPER = "result"
 """The one key of the object into which the SDKs put a result that is no object."""
-INCOMPLETE_KEY = "mesh/incomplete"
-"""The key of a result's ``_meta`` under which a mesh says what the result lacks."""
 _WITH_MEDIA: dict[str, Any] = {
     "type": "object",
     "properties": {"result": {}, "media": {"type": "array", "items": {"type": "object"}}},
