@@ -60,14 +60,14 @@ class Once(msgspec.Struct, frozen=True, gc=False):
     settled: Annotated[str, msgspec.Meta(max_length=512)] = ""
 
 
-class StageUpdate(msgspec.Struct, frozen=True, gc=False):
+class StageUpdate(msgspec.Struct, frozen=True, gc=False, tag="stage"):
     """Makes a write of one put only stage it, as an update. `staged` gets that put's contents."""
 
     staged: StagedUpdate
     keeps_expiry: bool
 
 
-class FinishUpdate(msgspec.Struct, frozen=True, gc=False):
+class FinishUpdate(msgspec.Struct, frozen=True, gc=False, tag="finish"):
     """Makes a write without edits clear a place, and publish `staged` as the update `number`."""
 
     place: Place
