@@ -160,6 +160,10 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         match self.go_on_state.plain:
             case None | [int(), _] | [int(), _, str()] | [int(), _, str(), str()]:
                 pass
+            case [int(), _, str(), str(), int()]:  # The run has fallen back to another agent.
+                pass
+            case [int(), _, str(), str(), int(), [*gaps]] if all(type(it) is str for it in gaps):
+                pass
             case _:
                 raise ValueError("go_on_state must be null, or a list of a count and a state")
 

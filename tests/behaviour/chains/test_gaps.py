@@ -172,3 +172,15 @@ def test_an_error_that_a_map_returns_is_a_gap():
             for accepts in (False, True):
                 outcome = mesh.client.submit(skill, accepts=accepts).outcome()
                 assert (outcome.value, outcome.incomplete) == (9, not accepts)
+
+
+@adder.workflow
+async def goes_on(ctx: Context) -> int:
+    return ctx.state or ctx.go_on(await add_up(ctx, accepts=False))
+
+
+def test_a_run_that_has_carried_a_gap_through_go_on_is_exported_and_replayed():
+    with LocalMesh(agents=[adder]) as mesh:
+        outcome = mesh.client.submit(goes_on).outcome()
+        assert (outcome.value, outcome.incomplete) == (9, True)
+        replay(mesh.client.export(outcome.task), adder)
