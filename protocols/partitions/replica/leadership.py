@@ -65,7 +65,9 @@ class Leadership:
     def advance(self, now: Instant) -> None:
         """Report what Raft has committed and applied since the last call."""
         raft, record = self._raft, self._record
-        if now < self._hurries_until and self._stays_at != self._context.members.changes:
+        if now >= self._hurries_until:
+            self._predecessor = None  # It may have left the mesh, and matters no more.
+        elif self._stays_at != self._context.members.changes:
             self._hurry(now)
         if self.commits is None:
             if raft.applied_index < raft.term_start_index:
