@@ -33,6 +33,7 @@ LOWERED = {
     "protocols.voting.chain.STATE_EVERY": 4,
     "protocols.voting.ledger.LEASES_LIMIT": 4,
     "protocols.voting.ledger.VECTORS_LIMIT": 4,
+    "protocols.tasks.worker.voter_agents.VOTERS_LIMIT": 4,
 }
 """Limits that would take thousands of rounds to reach. A new history or cache belongs here."""
 UNFILLED = {"Questions._closed", "Questions._closed[]"}
