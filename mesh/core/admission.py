@@ -1,8 +1,8 @@
 """Admission: the one place where bytes from other peers become messages.
 
-Sizes first, then types, then signatures, each with a bound per sender. What
-does not pass is dropped here; the sender's misconduct is blamed, and a sender
-that triggered an assertion is isolated until this peer restarts.
+It checks a message's size, then its type, and then its signature, each with a limit per sender. A
+message that fails a check is dropped here, and its sender is blamed for any misconduct. A sender
+whose message has triggered an assertion is isolated until this peer restarts.
 """
 
 import traceback
@@ -35,13 +35,14 @@ from protocols.voting.messages import BALLOT_KINDS, LOG_KINDS
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, Codec, Message, Signed, Verified, tag_of
 
 SIGNATURES_PER_SECOND = 2_000
-"""Signed messages from one link that are looked at in a second; more are dropped unread."""
+"""The most signed messages per second that are read from one link. Further ones are dropped."""
 ENVELOPES_PER_SECOND = 5_000
-"""The same for relayed envelopes. They count separately, so that they cannot crowd out rumours."""
+"""The most relayed envelopes per second that are read from one link. They are counted separately,
+so that they cannot crowd out rumours."""
 LINKS_REMEMBERED_LIMIT = 4096
 CREDENTIALS_REMEMBERED_LIMIT = 4096
 OPENED_REMEMBERED_LIMIT = 1024
-"""Signed messages that are known when they come again: a rumour comes from many sides."""
+"""How many verified messages are cached, because the same rumour arrives from many peers."""
 
 HONESTLY_SHOWN = (
     "expired",
@@ -51,7 +52,8 @@ HONESTLY_SHOWN = (
     "revoked",
     "issuer-revoked",
 )
-"""Why a record may be no good without a lie of whoever passed it on: clocks, and news, differ."""
+"""Reasons to refuse a member record that do not put the blame on the peer that forwarded it,
+because peers differ in their clocks and in the news that they have."""
 
 SIGNED_KINDS = (MemberRecord, Accusation, *STATEMENTS)
 # Without these annotations, mypy spends twenty seconds on the union of all the kinds.
@@ -78,7 +80,7 @@ _codec, _signed_codec = Codec(WIRE_KINDS), Codec(SIGNED_KINDS)
 
 
 class Admitted(msgspec.Struct, frozen=True, gc=False):
-    """A message that passed: who signed it, and what it says."""
+    """A message that has passed admission, with its author and its type."""
 
     author: bytes
     kind: type[msgspec.Struct]
@@ -90,7 +92,7 @@ def _opened(envelope: Signed) -> Verified[Any]:
     """Decode a verified envelope. The peers of one process, as in a simulation, share the result.
 
     Raises:
-        Malformed: Its body is not of the type as which it is signed.
+        Malformed: The body's type does not match the signature's domain.
     """
     body = _signed_codec.decode(envelope.body)
     if body is None or tag_of(type(body)) != envelope.domain:
@@ -101,31 +103,31 @@ def _opened(envelope: Signed) -> Verified[Any]:
 
 
 class Admission:
-    """Decodes and verifies what links deliver."""
+    """Decodes and verifies the messages that arrive from other peers."""
 
     def __init__(self, trust: Trust, keyring: Keyring) -> None:
-        """Takes what is known of the mesh's authorities, and a keyring to verify with."""
+        """Use `trust` to check credentials, and `keyring` to verify signatures."""
         self._trust = trust
         self._keyring = keyring
         self._budgets: dict[bytes, tuple[int, int]] = {}
         self.isolated: dict[bytes, str] = {}
-        """To whom this peer listens no more, and why."""
+        """The peers whose messages this peer ignores, each with the reason."""
         self._opened: dict[bytes, Verified[Any]] = {}
-        """By signature; the one that came first makes room."""
+        """The verified messages, by their signature. The oldest is evicted first."""
         self._credentials: dict[bytes, tuple[bytes, int]] = {}
         self._judged_by = trust.changes
 
     def is_deaf_to(self, link: bytes) -> bool:
-        """Whether nothing that a link brings is looked at: it was isolated, or revoked."""
+        """Return whether a peer's messages are ignored, because it is isolated or revoked."""
         return link in self.isolated or link in self._trust.outcasts
 
     def isolate(self, link: bytes, reason: str) -> None:
-        """Stops listening to a link for the rest of this boot."""
+        """Ignore all messages from a peer until this peer restarts."""
         if len(self.isolated) < LINKS_REMEMBERED_LIMIT:
             self.isolated[link] = reason
 
     def forget(self, peer: bytes) -> None:
-        """Drop what is cached about a peer that gossip has forgotten. It stays isolated if it is.
+        """Drop the cached data of a peer that gossip has forgotten, but keep it isolated.
 
         The caches of signatures and credentials are emptied, because they are not kept by peer.
         """
@@ -137,10 +139,10 @@ class Admission:
     def admit(
         self, link: bytes, data: bytes | msgspec.Raw, now: Now, bulk: bool
     ) -> Admitted | None:
-        """Decodes one message, and verifies it where it is signed; None where it is ignored.
+        """Decode a message, and verify it if it is signed. Return None if it is ignored.
 
         Raises:
-            Malformed: it does not decode, its signature is wrong, or its credential is.
+            Malformed: The message does not decode, or its signature or credential is invalid.
         """
         limit = BULK_LIMIT if bulk else MESSAGE_LIMIT
         if len(data) > limit and memoryview(data)[: len(ENVELOPE_PREFIX)] == ENVELOPE_PREFIX:
@@ -160,8 +162,8 @@ class Admission:
         """Return whether an envelope is from a member that could also send over a link of its own.
 
         Args:
-            link: The peer that has brought it, which is its origin or a relay.
-            envelope: What it has brought.
+            link: The peer that delivered the envelope, which is its origin or a relay.
+            envelope: The envelope to check.
             origin: The newest record of the envelope's origin, if one is known.
             now: The time of this step.
 
@@ -235,11 +237,11 @@ class Admission:
 
 
 class _Untimely(Exception):
-    """A credential is not good now; by this peer's wall clock, or as far as this peer knows."""
+    """A credential is not valid now, according to this peer's wall clock and knowledge."""
 
 
 def described(error: Exception) -> str:
-    """What went wrong and where, in a line for people."""
+    """Return one line with an exception's type, its message and the place that raised it."""
     places = traceback.extract_tb(error.__traceback__)
     where = f" ({places[-1].filename.rpartition('/')[2]}:{places[-1].lineno})" if places else ""
     return f"{type(error).__name__}: {str(error)[:200]}{where}"

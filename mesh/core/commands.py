@@ -1,4 +1,4 @@
-"""What the runtime tells the core about itself and its links."""
+"""The commands with which the runtime tells the core about this peer and its links."""
 
 from typing import Literal
 
@@ -12,7 +12,7 @@ TwoWayState = Literal["open", "needless", "closed"]
 
 
 class Announce(msgspec.Struct, frozen=True):
-    """This peer is up: its name, the address of its door, and where it takes messages."""
+    """This peer has started, with this name, handshake address (`door`) and port for messages."""
 
     name: str
     door: str
@@ -20,7 +20,7 @@ class Announce(msgspec.Struct, frozen=True):
 
 
 class JoinTogether(msgspec.Struct, frozen=True):
-    """Join through these contacts, and with the unverified records of peers that start too."""
+    """Join through these contacts, with the unverified records of peers that are starting too."""
 
     contacts: tuple[Contact, ...]
     records: tuple[Signed, ...]
@@ -40,7 +40,7 @@ class LinkOpened(msgspec.Struct, frozen=True):
 
 
 class LinkClosed(msgspec.Struct, frozen=True):
-    """An outgoing link broke. `refused`: a redial was refused, so nobody listens there."""
+    """An outgoing link broke. `refused` means that a redial was refused, so nobody listens."""
 
     peer: bytes
     refused: bool
@@ -53,7 +53,7 @@ class LinkUnanswered(msgspec.Struct, frozen=True):
 
 
 class TwoWayChanged(msgspec.Struct, frozen=True):
-    """A two-way link that this peer has asked for is open, or over.
+    """A two-way link that this peer has asked for has opened, or has ended.
 
     It is ``needless`` if the other peer can dial this one, and ``closed`` for any other reason.
     """

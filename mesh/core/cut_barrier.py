@@ -15,7 +15,7 @@ HELD_KINDS = frozenset(
 
 
 class CutBarrier:
-    """The messages that wait for the end of a hold."""
+    """Holds back a peer's outgoing messages while the cut of a backup is made."""
 
     def __init__(self) -> None:
         self.held: list[Effect] = []

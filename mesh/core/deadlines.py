@@ -1,4 +1,4 @@
-"""When each machine is due, asked for only where it may have changed.
+"""Caches the deadline of each machine, and asks a machine again only after it has had an input.
 
 Invariants:
     deadlines-are-known: the deadlines that the core, and gossip within it, remember between steps
@@ -12,10 +12,10 @@ from protocols.machine import NEVER, Instant, Machine
 
 
 class Deadlines:
-    """The deadlines of some machines.
+    """The cached deadlines of a set of machines.
 
     Attributes:
-        stale: the machines that took part in a step since they were asked.
+        stale: The machines that have taken part in a step since their deadline was read.
     """
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:
@@ -29,7 +29,7 @@ class Deadlines:
         return vars(Deadlines(self._machines))
 
     def least(self) -> Instant:
-        """The soonest deadline, or `NEVER`."""
+        """Return the earliest deadline, or `NEVER`."""
         if not self.stale:
             return self._least
         dues, machines, least = self._dues, self._machines, self._least
@@ -50,13 +50,13 @@ class Deadlines:
         return least
 
     def due(self, now: Instant) -> list[str]:
-        """The machines that are due by now."""
+        """Return the names of the machines whose deadline has been reached."""
         if self.least() > now:
             return []
         return [name for name, due in self._dues.items() if due <= now]
 
     def check(self) -> None:
-        """Asserts that what is remembered is so."""
+        """Assert that the cached deadlines equal those that the machines report."""
         for name, machine in self._machines.items():
             if name not in self.stale:
                 assert self._dues[name] == _said(machine), f"deadlines-are-known: {name}"

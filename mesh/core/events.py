@@ -1,10 +1,10 @@
-"""What the core itself tells people."""
+"""The events that the core itself emits, as opposed to those of its machines."""
 
 import msgspec
 
 
 class CommandRefused(msgspec.Struct, frozen=True, tag="core.command-refused"):
-    """One machine refused what another one asked of it. Nothing has changed there."""
+    """A machine has refused a command that another machine caused, and has changed nothing."""
 
     machine: str
     command: str

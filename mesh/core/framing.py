@@ -1,4 +1,4 @@
-"""Frames of one outgoing link: epoch, sequence, and as many messages as fit.
+"""Packs messages into frames with an epoch and a sequence number, and rejects old frames.
 
 Invariants:
     frames-in-order: within one epoch of a link a frame is taken once at most, and never after a
@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from protocols.wire import FRAME_LIMIT, MESSAGES_PER_FRAME_LIMIT, Frame, encode_frame
 
 FRAME_TARGET = FRAME_LIMIT // 2
-"""Bytes after which a frame is closed: one message on top still fits the limit."""
+"""The size at which a frame is closed, so that one more message would still fit the limit."""
 EPOCHS_REMEMBERED = 4
 
 
@@ -22,7 +22,7 @@ class FrameWriter:
         self._sequence = 0
 
     def frames(self, messages: Sequence[bytes]) -> list[bytes]:
-        """Puts messages, in order, into as few frames as their size allows."""
+        """Pack messages, in order, into as few frames as their size allows."""
         if len(messages) == 1:
             return [self._frame(messages)]
         made: list[bytes] = []
@@ -46,7 +46,7 @@ class FrameWriter:
 
 
 class FrameOrder:
-    """The receiving side: which frames of a peer are new. Late and repeated ones are not."""
+    """The receiving side of a peer's links, which rejects late and repeated frames."""
 
     def __init__(self) -> None:
         self._epochs: list[tuple[int, int]] = []
@@ -54,7 +54,7 @@ class FrameOrder:
         """The epoch of the newest link; None before the first frame."""
 
     def is_new(self, frame: Frame) -> bool:
-        """Whether this frame comes after all taken before in its epoch; remembers it."""
+        """Return whether a frame is the newest so far in its epoch, and if so remember it."""
         if frame.epoch == self._epoch:
             if frame.sequence <= self._epochs[-1][1]:
                 return False

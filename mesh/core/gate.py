@@ -1,11 +1,11 @@
-"""The release gate: nothing leaves before the record it rests on is durable.
+"""The release gate: no effect leaves before the journal record that it depends on is durable.
 
 Each machine remembers the newest record that it wrote, or that a machine which
 caused it wrote. An effect is held until that record is reported as durable.
 Effects of one machine leave in the order in which they were made.
 
-Every step of every peer passes here, so the usual one, which writes nothing while
-nothing is being written, makes no object but the lists that it leaves in.
+Every step of every peer passes through the gate, so the usual step has a fast path. If a step
+persists nothing and no record is pending, it allocates only the lists in which its effects leave.
 
 Invariants:
     record-before-release: no effect leaves before the newest record of its machine, and of the
@@ -23,15 +23,15 @@ from mesh.core.records import StepRecord, encode_entries
 from protocols.effects import Effect, Persist
 
 NOBODY = ""
-"""Whose records a prompt effect waits for."""
+"""The owner of a prompt effect. It has no records, so the effect waits for none."""
 
 
 class Gate:
-    """Numbers the records of steps, and holds effects back until theirs are durable.
+    """Numbers the steps' records, and holds each effect until the record it needs is durable.
 
     Attributes:
-        touched: the machines that take part in this step, in the order in which they came.
-        must_sync: whether a record waits to be written that a power cut must not undo.
+        touched: The machines that take part in this step, in the order in which they joined it.
+        must_sync: Whether a record that waits to be written must be synced to disk.
     """
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class Gate:
         self._syncs = False
         self._effects: list[Effect] = []
         self._owners: list[str] = []
-        """Whose record each of the effects waits for."""
+        """For each effect of this step, the machine for whose newest record it waits."""
         self.touched: dict[str, None] = {}
 
     @property
@@ -56,12 +56,16 @@ class Gate:
         return self._durable < self._next_number - 1
 
     def add(self, machine: str, effect: Effect, prompt: bool) -> None:
-        """Takes one effect of the step that is to leave."""
+        """Add an effect of this step. Unless `prompt`, it waits for its machine's records."""
         self._effects.append(effect)
         self._owners.append(NOBODY if prompt else machine)
 
     def add_ahead(self, machine: str, effect: Effect) -> None:
-        """Takes one that rests on nothing which this step persists from here on."""
+        """Add an effect that does not depend on anything that the rest of this step persists.
+
+        It is released at once if the step has persisted nothing so far, and the earlier records of
+        the step's machines are durable. Otherwise it waits like any other effect.
+        """
         newest = (self._newest.get(touched, 0) for touched in self.touched)
         if self._entries or max(newest, default=0) > self._durable:
             self.add(machine, effect, False)
@@ -69,12 +73,12 @@ class Gate:
             self._ready.append(effect)
 
     def persist(self, machine: str, effect: Persist) -> None:
-        """Takes a part of the step's record."""
+        """Add a machine's entry to the record of this step."""
         self._entries.append((machine, effect.record))
         self._syncs = self._syncs or effect.sync
 
     def end_step(self) -> None:
-        """Closes the step: at most one record, and its effects released or held.
+        """Finish the step: make its record, if it has one, and release or hold its effects.
 
         All machines of a step wait for its record. A later machine of the step
         was caused by the earlier ones, so it also waits for what they wrote before.
@@ -113,7 +117,7 @@ class Gate:
         self.touched.clear()
 
     def take_records(self) -> tuple[StepRecord, ...]:
-        """The records made since the last call, in order."""
+        """Remove and return the records made since the last call, in order."""
         if not self._pending:
             return ()
         records = tuple(self._pending)
@@ -122,7 +126,7 @@ class Gate:
         return records
 
     def recorded(self, number: int) -> None:
-        """All records up to `number` are durable."""
+        """Note that all records up to `number` are durable, and release the effects that waited."""
         assert self._durable <= number < self._next_number, "a record that was never made"
         self._durable = number
         if not self._held:
@@ -136,7 +140,7 @@ class Gate:
         self._held = still_held
 
     def take_ready(self) -> list[Effect]:
-        """The effects that may leave now, in order."""
+        """Remove and return the effects that may leave now, in order."""
         ready = self._ready
         if ready:
             self._ready = []

@@ -1,17 +1,18 @@
-"""The whole memory of a core as bytes: what a recording goes on from.
+"""Serialises the whole memory of a core as an *image*, from which a recording is replayed.
 
-`PeerCore.snapshot` holds what must survive a restart. An image holds all of it:
-timers, links, rumours, what waits at the gate, the state of the random generators.
-A core that is thawed from it goes on exactly where the frozen one was.
+`PeerCore.snapshot` holds only the state that must survive a restart. An image also holds timers,
+links, rumours, the effects that wait at the gate, and the state of the random generators. A core
+that is thawed from an image continues exactly where the frozen one was.
 
-What was injected is not in it. Whoever freezes injects a keyring, an entropy and a store
-whose `__reduce__` is `stand_in` with their name; whoever thaws gives others.
+Injected objects are not part of an image. The caller of `freeze` injects a keyring, a source of
+entropy and a store whose `__reduce__` returns `stand_in` and their name. The caller of `thaw`
+supplies replacements for them.
 
-An image is a pickle, and recordings are passed on to people, so `thaw` reads it as a
-stranger's: besides a few containers it makes nothing but objects of classes of
-`PACKAGES`, which can do no I/O, and calls nothing else. This module
-is out of its reach, for what finds classes must not be told which to find; and an
-image that changed a class, as a pickle may, is refused, and the class is as before.
+An image is a pickle, and people share recordings, so `thaw` treats it as untrusted input. Apart
+from a few containers, it creates only objects of the classes in `PACKAGES`, which can do no I/O,
+and it calls nothing else. An image cannot name the classes of this module, because it could then
+change which classes are allowed. If an image modifies a class, as a pickle can, the image is
+refused and the class is restored.
 """
 
 import copyreg
@@ -39,11 +40,12 @@ from protocols.errors import MeshError
 DIGEST_BYTES = 16
 PICKLE_PROTOCOL = 5
 PACKAGES = ("protocols.", "mesh.core.", "mesh.definitions.", mesh.topic_format.__name__)
-"""The last two have the plain values of events, reactions and their filters."""
+"""The packages whose classes an image may contain. The last two define the plain values of events,
+reactions and their filters."""
 
 
 def _struct(kind: type[msgspec.Struct], fields: dict[str, object]) -> msgspec.Struct:
-    """A struct whose fields are given by name."""
+    """Build a struct from its fields by name."""
     return kind(**fields)
 
 
@@ -58,7 +60,7 @@ PLAIN: dict[tuple[str, str], object] = {
     (__name__, "_struct"): _struct,
     (compile_schema.__module__, "compile_schema"): compile_schema,
 }
-"""What an image may name besides the classes of `PACKAGES`."""
+"""The types and functions that an image may name, besides the classes of `PACKAGES`."""
 _ABSENT = object()
 _INJECTED = (__name__, "stand_in")
 _FILL = (__name__, "fill")
@@ -66,19 +68,19 @@ _METHOD = ("builtins", "getattr")
 
 
 class NotAnImage(MeshError):
-    """The bytes are no image, or that of another release."""
+    """The bytes are not a valid image, or another release has made the image."""
 
 
 def stand_in(name: str) -> object:
-    """What an image has in place of an injected object; never called as such."""
+    """The placeholder for an injected object in an image. `thaw` replaces it without a call."""
     raise AssertionError(f"{name} is given by whoever thaws")
 
 
 def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
-    """Pass all of a core's memory, between two of its steps, to `write` piece by piece.
+    """Serialise a core between two of its steps, and pass the bytes to `write` in pieces.
 
     Raises:
-        Exception: of any kind, where the core holds what cannot be written down.
+        Exception: The core holds an object that cannot be pickled. The error may be of any kind.
     """
     pickler = pickle.Pickler(types.SimpleNamespace(write=write), PICKLE_PROTOCOL)
     pickler.dispatch_table = _reducers()
@@ -94,7 +96,7 @@ def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
 
 @functools.cache
 def _reducers() -> dict[type, Callable[[Any], Any]]:
-    """How objects are taken apart. By default, those with slots would take twice as long."""
+    """Return the pickler's reducers. Without them, objects with slots would take twice as long."""
     reducers: dict[type, Callable[[Any], Any]] = {}
     for kind in _classes():
         if issubclass(kind, enum.Enum):
@@ -130,7 +132,7 @@ def _without_defaults(made: msgspec.Struct) -> object:
 
 
 def _by_value(member: enum.Enum) -> object:
-    """Early releases of Python 3.11 would look a member up with `getattr`, which `thaw` refuses."""
+    """Pickle a member by value. Early Python 3.11 would use `getattr`, which `thaw` refuses."""
     return type(member), (member.value,)
 
 
@@ -158,20 +160,20 @@ def _reducer(kind: type) -> Callable[[Any], Any]:
 
 
 def fill(made: object, state: tuple[object, ...]) -> None:
-    """Gives an object its slots back."""
+    """Restore an object's slots from their pickled values."""
     for name, value in zip(_slots(type(made)), state, strict=True):
         setattr(made, name, value)
 
 
 def thaw(image: bytes, injected: Mapping[str, object]) -> PeerCore:
-    """The core as it was when it was frozen.
+    """Rebuild a core from its image, as it was when it was frozen.
 
     Args:
-        image: what `freeze` wrote.
-        injected: what stands for the objects that `stand_in` named.
+        image: The bytes that `freeze` wrote.
+        injected: The replacements for the injected objects, by their `stand_in` names.
 
     Raises:
-        NotAnImage: it is damaged, of another release, or holds what no image holds.
+        NotAnImage: The image is damaged, is from another release, or has forbidden contents.
     """
     plain = (made for made in PLAIN.values() if isinstance(made, type))
     before = {kind: _contents(kind) for kind in (*_classes(), *plain)}
@@ -193,7 +195,7 @@ def _contents(kind: type) -> dict[str, object]:
 
 
 def _put_back(kind: type, contents: dict[str, object]) -> bool:
-    """Undoes what was done to a class; whether anything was."""
+    """Undo any changes to a class, and return whether there were any."""
     found = _contents(kind)
     changed = [
         name
@@ -209,7 +211,7 @@ def _put_back(kind: type, contents: dict[str, object]) -> bool:
 
 
 class _Thawing(pickle.Unpickler):
-    """Finds only what an image of a core may name."""
+    """An unpickler that resolves only the names that an image of a core may contain."""
 
     def __init__(self, file: io.BytesIO, injected: Mapping[str, object]) -> None:
         super().__init__(file)
@@ -234,7 +236,7 @@ class _Thawing(pickle.Unpickler):
 
 
 def _method(owner: object, name: str) -> object:
-    """A bound method of an object of ours."""
+    """Return a bound method, provided that its object's class is in `PACKAGES`."""
     method = getattr(owner, name)
     is_ours = type(owner).__module__.startswith(PACKAGES) and not name.startswith("__")
     if not is_ours or not isinstance(method, types.MethodType):
@@ -246,7 +248,7 @@ def _method(owner: object, name: str) -> object:
 
 
 def state_digest(core: PeerCore) -> str:
-    """A digest of all that a core holds: equal where everything is, and not else.
+    """Return a digest of a core's whole state, which is equal exactly if the states are equal.
 
     Two equal cores may have different images, because equal values may be one object
     in one of them and two in the other.
@@ -258,7 +260,7 @@ def state_digest(core: PeerCore) -> str:
 
 
 def _parts(root: object) -> Iterator[bytes]:
-    """A canonical text of an object and all that it leads to, each once."""
+    """Yield a canonical encoding of an object and of all objects that it refers to, each once."""
     met: dict[int, int] = {}
     kept: list[object] = []
     todo: list[object] = [root]
@@ -282,7 +284,7 @@ def _parts(root: object) -> Iterator[bytes]:
 
 
 def _is_value(found: object) -> bool:
-    """Whether two equal ones are as good as one, so that sharing says nothing."""
+    """Return whether an object is immutable, so that its value matters but not its identity."""
     if isinstance(found, msgspec.Struct):
         return found.__struct_config__.frozen
     return isinstance(found, tuple | frozenset)
@@ -292,7 +294,7 @@ _ATOMS = (type(None), bool, int, float, str, bytes, type, types.FunctionType, ms
 
 
 def _within(found: object) -> tuple[str, list[Any]]:
-    """What an object is, and what it holds in an order that is always the same."""
+    """Return the name of an object's type, and its contents in a deterministic order."""
     name = type(found).__qualname__
     match found:
         case tuple() | list():

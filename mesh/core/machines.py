@@ -1,4 +1,4 @@
-"""The machines of one peer, made together."""
+"""Constructs the state machines of one peer, and connects them to each other."""
 
 import random
 from collections.abc import Callable, Mapping
@@ -44,7 +44,7 @@ from protocols.voting.log import Log
 
 
 class Machines(NamedTuple):
-    """The machines, each by its own name."""
+    """All state machines of one peer."""
 
     gossip: Gossip
     auction: Auction
@@ -61,7 +61,7 @@ class Machines(NamedTuple):
     clock: MajorityClock
 
     def by_name(self) -> dict[str, Machine]:
-        """The same, by the names that routes and records have for them."""
+        """Return the machines by the names that routes and journal records use for them."""
         return {
             CLOCK: self.clock,
             GOSSIP: self.gossip,
@@ -94,7 +94,7 @@ def make_machines(
     lags: Lags,
     heard_at: Mapping[bytes, Instant],
 ) -> Machines:
-    """New machines; the arguments are those of `PeerCore`.
+    """Create the machines of a peer. The arguments are those of `PeerCore`.
 
     Pass `version` to each machine that has formats in `protocols.versions.INTRODUCED`.
     """

@@ -1,10 +1,10 @@
-"""Marks on the blackboard by which tasks of strategy ``board`` are offered and claimed.
+"""The blackboard entries (*marks*) by which tasks of strategy ``board`` are offered and claimed.
 
-Tasks and blackboard know nothing of each other: here an offer, or a claim, becomes an
-entry below ``mesh/``, and an entry that changed becomes a command for the tasks. A mark
-counts only where the peer that it speaks of wrote it last. Its time to live is for the
-garbage of the dead alone: marks are read as if no time had passed, because wall clocks
-may differ by more than that.
+The tasks machine and the blackboard know nothing of each other. This module turns an offer or a
+claim into an entry below ``mesh/``, and a changed entry into a command for the tasks machine. A
+mark is valid only if its last writer is the leader or claimer that its key names. Its time to live
+only serves to remove the marks of dead peers. Marks are read as if no time had passed, because wall
+clocks may differ by more than that.
 
 The entries are these:
 
@@ -35,7 +35,7 @@ from protocols.wire import encode
 OFFERS, CLAIMS = "mesh/offers/", "mesh/claims/"
 TTL_MS = OFFER_KEPT_NS // MILLISECOND_NS
 BEFORE_ALL_TIME = 0
-"""The wall time by which marks are read."""
+"""The wall time that is passed when marks are read, so that none of them counts as expired."""
 REQUEST = 0
 """The request number of all these writes: nobody waits for them."""
 
@@ -44,7 +44,7 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """What stands at ``mesh/offers/LEADER/TAG``."""
+    """The value of the entry ``mesh/offers/LEADER/TAG``."""
 
     skill: Text
     version: Text
@@ -55,7 +55,7 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 class ClaimMark(msgspec.Struct, frozen=True):
-    """What stands at ``mesh/claims/LEADER/TAG/CLAIMER``."""
+    """The value of the entry ``mesh/claims/LEADER/TAG/CLAIMER``."""
 
     number: Count
     places: Count
@@ -63,7 +63,7 @@ class ClaimMark(msgspec.Struct, frozen=True):
 
 
 def offer_written(event: OfferPosted) -> WriteBoard:
-    """The write that leaves an offer's mark."""
+    """Return the blackboard write that posts an offer."""
     key = f"{OFFERS}{text_id(event.leader)}/{event.tag}"
     avoid = tuple(map(text_id, event.avoid[:64]))
     mark = Offer(event.skill, event.version, event.number, event.units, event.requires, avoid)
@@ -71,7 +71,7 @@ def offer_written(event: OfferPosted) -> WriteBoard:
 
 
 def claim_written(event: PlacesClaimed) -> WriteBoard:
-    """The write that leaves a claim's mark."""
+    """Return the blackboard write that posts a claim."""
     key = f"{CLAIMS}{text_id(event.leader)}/{event.tag}/{text_id(event.claimer)}"
     return _write(key, ClaimMark(event.number, event.places, event.load_ms))
 
@@ -85,7 +85,7 @@ Seen = OfferSeen | OfferGone | ClaimSeen
 
 
 def marks_seen(event: EntriesChanged, board: Blackboard) -> list[Seen]:
-    """What the tasks must hear of what changed on the blackboard; offers before claims."""
+    """Turn changed marks into commands for the tasks machine, with offers before claims."""
     keys: Iterable[str] = event.keys
     if event.is_partial:
         offers = board.scan(OFFERS, BEFORE_ALL_TIME, limit=OFFERS_LIMIT)

@@ -1,4 +1,4 @@
-"""What leaves a core once the records it rests on are durable."""
+"""The outputs of a core, which leave once the records that they depend on are durable."""
 
 from collections.abc import Callable, Iterable
 from itertools import starmap
@@ -47,13 +47,13 @@ def outward_of(
     bulk: BulkTraffic,
     now: Instant,
 ) -> list[Outward]:
-    """What effects are to the world: transmissions first, then the rest in order.
+    """Turn effects into the core's outputs: transmissions first, and then the rest in order.
 
     Args:
-        effects: those that may leave now.
-        alive: whom a broadcast is for.
-        bulk: holds data back until the line has room for it.
-        now: the time of the last step.
+        effects: The effects that may leave now.
+        alive: Returns the peers that receive a broadcast.
+        bulk: Holds data back until the line has room for it.
+        now: The time of the last step.
     """
     frames: dict[bytes, list[bytes]] = {}
     rest: list[Outward] = []

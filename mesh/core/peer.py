@@ -1,16 +1,16 @@
-"""One peer without I/O: the machine made of machines, over bytes.
+"""The core of one peer: its state machines combined into one, which does no I/O.
 
-A *step* is one external input: a local command, a frame from a peer, or a
-wake-up. Within it, events of one machine become commands of others
-(`routing.py`) through a bounded queue, never recursively. Everything that a
-step persists is one atomic record; what leaves waits for it (`gate.py`).
+A *step* is one external input: a local command, a frame from a peer, or a wake-up. Within it,
+events of one machine become commands of others (`routing.py`) through a bounded queue, never
+recursively. Everything that a step persists is one atomic record; the step's effects wait until
+that record is durable (`gate.py`).
 
 A driver, real or simulated, does three things: it feeds inputs in, writes
 `take_records` and confirms with `recorded`, and carries out `take_outward`.
 
-A remote message that raises, whatever it raises, is a bug of ours. Stopping would
-let one message end every peer, and the same message again after each restart, so it
-is dropped, and its author not heard again until this peer restarts.
+Any exception that a remote message causes is a bug in this code. If the peer stopped, one message
+could stop every peer, and do so again after each restart. So the message is dropped, and its author
+is ignored until this peer restarts.
 
 Invariants:
     no-endless-step: a step handles a bounded number of internal events.
@@ -108,7 +108,7 @@ from protocols.wire import Signed, Verified, decode_frame, encode, tag_of
 STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
 LINKS_LIMIT = 4096
-"""Peers whose frame order is remembered; the one first met makes room."""
+"""The most peers whose frame order is remembered. The oldest entry is evicted first."""
 OBSERVED = frozenset(
     (
         MemberUp,
@@ -131,11 +131,11 @@ DIRECT, RELAYED, BULK = range(3)
 
 
 class NotRestored(StorageCorrupt):
-    """A machine does not take what its journal holds.
+    """A machine cannot restore its state from its records in the journal.
 
     Attributes:
-        machine: which one.
-        restored: those that were restored before it.
+        machine: The name of that machine.
+        restored: The names of the machines that were restored before it.
     """
 
     def __init__(self, machine: str, restored: tuple[str, ...], error: Exception) -> None:
@@ -145,12 +145,12 @@ class NotRestored(StorageCorrupt):
 
 
 class PeerCore:
-    """One peer: its machines behind one admission and one release gate.
+    """One peer's state machines, with admission for their inputs and a gate for their outputs.
 
     Attributes:
         gossip, auction, tasks, blobs, board, voting, log, partitions: the machines, for queries.
         clock: says which date tasks go by, and whose clocks are wrong.
-        labels: what this peer says that it is fit for.
+        labels: the labels that this peer advertises.
         trust: who may vouch for peers, and who is revoked; for queries too.
         version: says which formats may be written.
         lags: says how far the data for and from each peer is behind.
@@ -169,7 +169,7 @@ class PeerCore:
         store: Store,
         board_store: Store | None = None,
     ) -> None:
-        """Takes everything that is not pure from outside.
+        """Create a core, with all its randomness, keys and stores injected.
 
         Args:
             settings: the machines' parameters.
@@ -211,11 +211,12 @@ class PeerCore:
         self._announced = Announce("", "")
         self._skills: tuple[SkillAdvert, ...] = ()
         self._declared: HostSkills | None = None
-        """What this peer's agents offer. Their breakers may allow less."""
+        """The skills that this peer's agents declare. Their circuit breakers may allow fewer."""
         self._hosted = HostSkills(())
         self._shown_as_host: MemberUp | None = None
         self._left: tuple[tuple[str, str], ...] = ()
-        """The skills that it leaves to other peers because of its own troubles."""
+        """The skills that this peer leaves to others, because it has withdrawn or they are
+        blocked."""
         self._must_review_hosts = False
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
@@ -235,20 +236,20 @@ class PeerCore:
     # Restart.
 
     def restore(self, records: Iterable[bytes], now: Now) -> None:
-        """Rebuilds the machines from the journal; once, before anything else.
+        """Rebuild the machines from the journal. Call this once, before any other method.
 
         Raises:
-            StorageCorrupt: a record cannot be taken back; `restoring` goes on without it.
+            StorageCorrupt: A record cannot be restored. `restoring.py` starts without such records.
         """
         self.take_back(decode_records(records, RECORD_KINDS), now)
         if self.board.unread:
             raise StorageCorrupt(self.board.unread[0][1])
 
     def take_back(self, by_machine: Mapping[str, list[msgspec.Struct]], now: Now) -> None:
-        """Gives machines the records that each of them persisted.
+        """Restore each machine from the decoded records that it has persisted.
 
         Raises:
-            NotRestored: by the first that cannot take them; this core is good for nothing then.
+            NotRestored: A machine has rejected its records. This core is then unusable.
         """
         self._begin_step(now)
         restored: list[str] = []
@@ -270,7 +271,7 @@ class PeerCore:
         self._end_step(now)
 
     def snapshot(self) -> Iterator[bytes]:
-        """The durable state as records that replace all records so far."""
+        """Yield the durable state as records that replace all earlier records."""
         assert not self._gate.has_pending_records, "a snapshot while records are pending"
         for name, machine in self._machines.items():
             for record in machine.snapshot():
@@ -279,10 +280,10 @@ class PeerCore:
     # Steps.
 
     def submit(self, command: msgspec.Struct, now: Now) -> None:
-        """Takes a local command.
+        """Run one step for a local command.
 
         Raises:
-            Refused: by the machine that takes it; the command has changed nothing. A step that
+            Refused: A machine has refused the command, which has changed nothing. A step that
                 closed the blackboard's open segment may have come before it.
         """
         if type(command) is not TimeSkipped:  # It explains a jump before that is noticed.
@@ -332,7 +333,7 @@ class PeerCore:
         self._end_step(now)
 
     def receive(self, link: bytes, frame: bytes, now: Now) -> None:
-        """Takes a frame from an authenticated peer. Never raises because of what it holds.
+        """Run one step for a frame from an authenticated peer. Its contents never cause an error.
 
         Raises:
             StorageCorrupt: the store of the partitions is damaged.
@@ -363,7 +364,7 @@ class PeerCore:
         self._end_step(now)
 
     def wake(self, now: Now) -> None:
-        """Does all that is due at `now`."""
+        """Run one step for all timers that are due at `now`."""
         if self.gossip.overlay.is_sparse and (due := self.deadline()):  # 0 means "at once".
             self.gossip.note_lateness(max(0, now.monotonic_ns - max(due, self._now.monotonic_ns)))
         self._begin_step(now)
@@ -377,7 +378,7 @@ class PeerCore:
         self._end_step(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted: the least deadline of all machines."""
+        """Return when to call `wake`, which is the earliest deadline of all machines, or None."""
         least = self._deadlines.least()
         stalls = self._bulk.deadline() if any(self._bulk.work) else None
         if self._relay.due < least:
@@ -397,7 +398,7 @@ class PeerCore:
 
     @property
     def must_sync(self) -> bool:
-        """Whether writing them takes a while, for the disk must have them."""
+        """Whether a record that waits to be written must be synced to disk, which takes longer."""
         return self._gate.must_sync
 
     @property
@@ -406,15 +407,15 @@ class PeerCore:
         return self.partitions.has_proposals
 
     def take_records(self) -> tuple[StepRecord, ...]:
-        """The records to write, in order; confirm them with `recorded`."""
+        """Remove and return the records to write, in order. Confirm them with `recorded`."""
         return self._gate.take_records()
 
     def recorded(self, number: int) -> None:
-        """All records up to `number` are durable."""
+        """Tell the core that all records up to `number` are durable."""
         self._gate.recorded(number)
 
     def take_outward(self) -> list[Outward]:
-        """What may leave now: transmissions first, then the rest in order."""
+        """Return the outputs that may leave now: transmissions first, then the rest in order."""
         ready, bulk, relay = self._gate.take_ready(), self._bulk, self._relay
         barrier = self._barrier
         if barrier.has_version and (barrier.held or (ready and barrier.may_have_to_wait(ready))):
@@ -436,7 +437,7 @@ class PeerCore:
         return self._barrier.software
 
     def contact(self, peer: bytes) -> Contact | None:
-        """Where a peer can be met, as far as gossip knows."""
+        """Return a peer's addresses and transport key, or None if gossip does not know them."""
         known = self.gossip.contact(peer)
         if known is None or known.curve is None:
             return None
@@ -456,11 +457,11 @@ class PeerCore:
         return [f"{skill.name}@{skill.version}" for skill in self._skills]
 
     def sick_skills(self) -> list[str]:
-        """Those of them whose agents cannot work now."""
+        """Return the hosted skills whose agents cannot work now, as ``name@version``."""
         return [f"{skill.name}@{skill.version}" for skill in self._skills if skill.sick]
 
     def check(self) -> None:
-        """Asserts the invariants of all machines."""
+        """Assert the invariants of all machines."""
         for machine in self._machines.values():
             machine.check()
         self._deadlines.check()
@@ -469,7 +470,7 @@ class PeerCore:
         self._bulk.check()
 
     def check_deadlines(self) -> None:
-        """Assert that asking every machine and part would give the deadline that is known."""
+        """Assert that the cached deadlines equal those that the machines and their parts report."""
         self._deadlines.check()
         self.tasks.check_deadlines()
 
@@ -568,7 +569,7 @@ class PeerCore:
             self._receive_for_bulk(link, admitted.message, now)
 
     def _deliver_restricted(self, admitted: Admitted, now: Now, may_wait: bool) -> None:
-        """Deliver what only a replica may send, if its sender may hold replicas."""
+        """Deliver a message that only a replica may send, if its sender may hold replicas."""
         sender = admitted.author
         has_right = self.gossip.may_hold_replicas(sender)
         if has_right or not needs_right(admitted):
@@ -579,7 +580,10 @@ class PeerCore:
             self._early.add(admitted, now.monotonic_ns)
 
     def _is_overtaken(self, link: bytes, name: str | None) -> bool:
-        """Gossip needs no order, and it brings the news that the sender has restarted."""
+        """Return whether a direct message is older than relayed ones, and so must be dropped.
+
+        Gossip is exempt. It needs no order, and it brings the news that the sender has restarted.
+        """
         return name != GOSSIP and self._relay.is_superseded(link)
 
     def _receive_for_relay(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
@@ -806,7 +810,7 @@ class PeerCore:
             self._enqueue([(GOSSIP, said)])
 
     def _observe(self, event: msgspec.Struct) -> None:
-        """What the core itself needs to know; see `OBSERVED`."""
+        """Update the core's own parts after an event of a kind in `OBSERVED`."""
         self._reachability.observe(event)
         at = self._now.monotonic_ns
         if type(event) in (MemberUp, MemberDown, PeersBlocked, PeersWithdrawn):

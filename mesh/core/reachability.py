@@ -1,8 +1,8 @@
-"""What links say of members between two words of gossip.
+"""Reports a member as gone as soon as its link is refused, before gossip has noticed.
 
-A link whose redial is refused tells at once that a process is gone; gossip
-confirms it seconds later. Meanwhile the other machines treat the member as
-gone, and hear of it again when a link to it opens.
+A refused redial shows at once that a process is gone; gossip confirms it seconds later. Meanwhile
+the other machines treat the member as gone, and are told that it is up again when a link to it
+opens.
 """
 
 import msgspec
@@ -13,19 +13,21 @@ from protocols.gossip.commands import LinkLost
 from protocols.signals import PROCESS_GONE, MemberDown, MemberUp
 
 WORKING = (AUCTION, TASKS, BLOBS)
-"""Machines that may have counted on a peer anew since they heard that its process is gone."""
+"""The machines that are told of every refused redial, because they may have begun to rely on the
+peer again since the last one."""
 
 
 class Reachability:
-    """The members that gossip holds alive, and those of them that nobody answers for."""
+    """Tracks the members that gossip considers alive, and those of them that refuse links."""
 
     def __init__(self) -> None:
         self._up: dict[bytes, MemberUp] = {}
         self._unreachable: dict[bytes, bool] = {}
-        """Whether the machines still hold it gone: gossip may have told of it since."""
+        """The members that have refused a link, each with whether the machines still treat it as
+        gone. Gossip may have reported it as up since."""
 
     def observe(self, event: msgspec.Struct) -> None:
-        """Gossip holds a member alive, or gave one up; of anything else, nothing follows."""
+        """Track gossip's `MemberUp` and `MemberDown` events, and ignore all other events."""
         if isinstance(event, MemberUp):
             self._up[event.peer] = event
             if event.peer in self._unreachable:
@@ -35,14 +37,14 @@ class Reachability:
             self._unreachable.pop(event.peer, None)
 
     def link_opened(self, peer: bytes) -> list[Routed]:
-        """A link is up: what the other machines must hear."""
+        """Return the commands that report a member as up again, if it had refused a link."""
         if peer not in self._unreachable:
             return []
         del self._unreachable[peer]
         return route(self._up[peer])
 
     def link_closed(self, command: LinkClosed) -> list[Routed]:
-        """A link broke: what the machines must hear."""
+        """Return the commands that report a broken link, and a member that refuses it as gone."""
         routed: list[Routed] = [(GOSSIP, LinkLost(command.peer, command.refused))]
         if command.refused:
             is_known = self._unreachable.get(command.peer, False)

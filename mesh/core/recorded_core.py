@@ -1,11 +1,11 @@
 """A core that keeps a recording of itself: the sans-IO half of the flight recorder.
 
-`RecordedCore` has the face that a driver uses. It never raises what its core would
-not: whatever goes wrong with the recording ends the recording for a while, and is told.
+`RecordedCore` has the interface that a driver uses. It raises only the errors that its core raises.
+Any failure of the recording suspends the recording for a while, and is reported.
 
-What it costs: an entry is a tuple in a list, which is encoded as a whole when a block
-is closed; what left is encoded and hashed then, too. Making an image (`image.py`) is left to
-the sink, which also says how long a segment is.
+Recording is cheap, because an entry is a tuple in a list, which is encoded as a whole when a block
+is closed. The core's outputs are also encoded and hashed at that point. Making an image
+(`image.py`) is left to the sink, which also says how long a segment is.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,16 +28,16 @@ from protocols.partitions.storage.store import Row, Store
 from protocols.wire import encode
 
 KEYRING, ENTROPY, STORE, BOARD_STORE = "keyring", "entropy", "store", "board store"
-"""The names of what is injected into an image."""
+"""The names under which an image refers to the injected objects."""
 BLOCK_BYTES = 64 * 1024
-"""A block is closed when it holds so much."""
+"""A block is closed when it holds this many bytes."""
 BLOCK_NS = 20 * MILLISECOND_NS
-"""A block is closed by the first step that ends so long after the block before."""
+"""A block is closed by the first step that ends this long after the previous block."""
 EARLY_NS = 17 * MILLISECOND_NS
 """From this age on, a block is closed when the driver asks for the deadline. It has sent its
 messages by then, so they do not wait for the encoding."""
 RESUME_NS = 60 * SECOND_NS
-"""A recording that stopped is begun anew after so long."""
+"""A recording that has stopped starts again after this long."""
 _SUBMITTED, _RECEIVED, _WOKEN, _RECORDED, _TOOK, _SIGNED, _DREW, _ASKED = range(8)
 _GOT, _SCANNED, _LISTED, _READ_FAILED = range(8, 12)
 """The tags of `recording.Entry`."""
@@ -46,11 +46,11 @@ T = TypeVar("T")
 
 
 class Sink(Protocol):
-    """Where blocks go. It never waits."""
+    """The destination of a recording's blocks. Its methods never block."""
 
     @property
     def failure(self) -> str:
-        """Why it takes no more; "" while it does."""
+        """The reason why the sink accepts no more blocks, or "" while it works."""
 
     @property
     def steps_bytes(self) -> int:
@@ -59,24 +59,24 @@ class Sink(Protocol):
     def begin(
         self, name: str, opening: bytes, image: Callable[[Callable[[bytes], object]], None]
     ) -> None:
-        """Begins a segment with its opening and its image; after a failure, tries again.
+        """Begin a segment with its opening and its image. After a failure, this is the retry.
 
         Args:
             name: names the segment; later ones sort after it.
             opening: its first block.
-            image: passes the core's image to a function. It is called before this returns, here
-                or in a forked process, and what it raises is passed on.
+            image: passes the core's image to a function. It is called before this returns, here or
+                in a forked process, and its errors are passed on.
         """
 
     def append(self, payload: bytes) -> None:
-        """Takes the next block of the segment."""
+        """Append a block to the current segment."""
 
 
 class Tape:
-    """The entries since the last block.
+    """The entries that have been recorded since the last block was closed.
 
     Attributes:
-        entries: what was recorded, as `Entry` encodes; None when nothing is recorded.
+        entries: tuples that encode like an `Entry`, or None while the recording is off.
         size: about how many bytes they take.
         is_in_step: whether the core is in a step, so that a replay will repeat what it reads.
     """
@@ -88,17 +88,16 @@ class Tape:
 
 
 class RecordedKeyring:
-    """Signs as another keyring does, and keeps the signatures. Keys never reach the tape."""
+    """Wraps a keyring, and records the signatures that it makes. Keys are never recorded."""
 
     def __init__(self, keyring: Keyring, tape: Tape) -> None:
-        """Takes the keyring that signs."""
         self.peer = keyring.peer
         self.verify = keyring.verify
         self._sign = keyring.sign
         self._tape = tape
 
     def sign(self, domain: str, body: bytes) -> bytes:
-        """Returns the signature of `body` under `domain`."""
+        """Sign `body` under `domain`, and record the signature."""
         signature = self._sign(domain, body)
         if self._tape.entries is not None:
             self._tape.entries.append((_SIGNED, signature))
@@ -109,15 +108,14 @@ class RecordedKeyring:
 
 
 class RecordedEntropy:
-    """Draws from a source of secret bytes, and keeps what was drawn."""
+    """Wraps a source of secret bytes, and records the bytes that are drawn from it."""
 
     def __init__(self, entropy: Callable[[int], bytes], tape: Tape) -> None:
-        """Takes the source."""
         self._entropy = entropy
         self._tape = tape
 
     def __call__(self, size: int) -> bytes:
-        """Returns so many secret bytes, and records them."""
+        """Draw `size` secret bytes, and record them."""
         data = self._entropy(size)
         if self._tape.entries is not None:
             self._tape.entries.append((_DREW, data))
@@ -128,13 +126,13 @@ class RecordedEntropy:
 
 
 class RecordedStore:
-    """Reads from another store, and records what the core's steps were answered.
+    """Wraps a store, and records the results of the reads that the core's steps make.
 
     Queries between steps also read through it. They are left out, because a replay makes none.
     """
 
     def __init__(self, store: Store, tape: Tape, name: str = STORE) -> None:
-        """Take the store that is read, and its name in an image."""
+        """`name` is the name under which an image refers to the store."""
         self._name = name
         self._store = store
         self._tape = tape
@@ -146,7 +144,7 @@ class RecordedStore:
         return value
 
     def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return what `get` would for each of a few keys."""
+        """Return the value of each key, or None for a key without a row."""
         values = self._read(self._store.get_many, space, keys)
         for value in values:
             self._record(_GOT, value, len(value or b""))
@@ -190,7 +188,7 @@ class RecordedStore:
 
 
 class RecordedCore:
-    """A core as a driver knows it, and a tape of all that the driver tells it."""
+    """Wraps a core with the same interface for the driver, and records all its inputs."""
 
     def __init__(
         self,
@@ -200,15 +198,15 @@ class RecordedCore:
         opening: Opening,
         told: Callable[[str], None],
     ) -> None:
-        """Takes the core, restored and otherwise as new, and begins the first segment.
+        """Wrap a core that has been restored but has not run yet, and begin the first segment.
 
         Args:
-            core: what is recorded; its keyring, entropy and store write to the same tape.
-            tape: where they write.
-            sink: where blocks go.
-            opening: what each segment says of itself; its number, time and link are filled in.
-            told: called with the reason when the recording stops early, and with "" when it
-                is begun anew.
+            core: the core to record. Its keyring, entropy and store write to the same tape.
+            tape: collects the entries of the current block.
+            sink: receives the blocks.
+            opening: the header of each segment. Its number, time and link are filled in.
+            told: called with the reason when the recording stops early, and with "" when it starts
+                again.
         """
         self._core = core
         self._tape = tape
@@ -227,7 +225,7 @@ class RecordedCore:
     # The face of the core.
 
     def submit(self, command: msgspec.Struct, now: Now) -> None:
-        """Takes a local command; may raise Refused."""
+        """Record a local command and pass it to the core, which may raise `Refused`."""
         self._now, self._is_unasked = now, True
         entries = self._tape.entries
         if entries is not None:
@@ -243,7 +241,7 @@ class RecordedCore:
             self._tape.is_in_step = False
 
     def receive(self, link: bytes, frame: bytes, now: Now) -> None:
-        """Takes a frame."""
+        """Record a frame from a peer, and pass it to the core."""
         self._now, self._is_unasked = now, True
         tape = self._tape
         if tape.entries is not None:
@@ -256,7 +254,7 @@ class RecordedCore:
             self._tape.is_in_step = False
 
     def wake(self, now: Now) -> None:
-        """Does what is due."""
+        """Record a wake-up, and let the core run the timers that are due."""
         self._now, self._is_unasked = now, True
         entries = self._tape.entries
         if entries is not None:
@@ -268,7 +266,7 @@ class RecordedCore:
             self._tape.is_in_step = False
 
     def deadline(self) -> Instant | None:
-        """Returns when `wake` is to be called."""
+        """Return when to call `wake`. This may also close the current block."""
         entries, is_due = self._tape.entries, self._now.monotonic_ns - self._closed_at >= EARLY_NS
         if is_due and entries and entries[-1][0] == _TOOK:
             self._guard(self._end_block)
@@ -279,7 +277,7 @@ class RecordedCore:
 
     @property
     def must_sync(self) -> bool:
-        """Whether a record waits that the disk must have."""
+        """Whether a record that waits to be written must be synced to disk."""
         return self._core.must_sync
 
     @property
@@ -288,14 +286,14 @@ class RecordedCore:
         return self._core.has_proposals
 
     def take_records(self) -> tuple[StepRecord, ...]:
-        """Takes the records that have to be written."""
+        """Remove and return the records that have to be written."""
         records = self._core.take_records()
         if records:
             self._records += records
         return records
 
     def recorded(self, number: int) -> None:
-        """Notes that the records up to `number` are durable."""
+        """Tell the core that the records up to `number` are durable, and record that."""
         entries = self._tape.entries
         if entries is not None:
             entries.append((_RECORDED, number))
@@ -304,7 +302,7 @@ class RecordedCore:
         self._core.recorded(number)
 
     def take_outward(self) -> list[Outward]:
-        """Takes the output that may leave the peer now."""
+        """Return the outputs that may leave the peer now, and add them to the hash chain."""
         tape = self._tape
         if tape.entries is not None:
             tape.entries.append((_TOOK,))  # Before the signatures of what leaves through a relay.
@@ -321,18 +319,18 @@ class RecordedCore:
     # The recording.
 
     def close(self, in_order: bool) -> None:
-        """Ends the recording.
+        """Write the last block, and end the recording.
 
         Args:
-            in_order: the core is between two steps, so that its last state can be kept;
-                else a step of it raised, and a replay will raise in the same one.
+            in_order: Whether the core is between two steps, so that its final state can be saved.
+                Otherwise a step has raised an error, and a replay will raise it in the same step.
         """
         if self._tape.entries is not None and self._guard(self._close_block) and in_order:
             self._guard(self._begin_segment)
         self._tape.entries = None
 
     def _begin(self) -> bool:
-        """Begins a recording; whether that succeeded."""
+        """Begin a recording, and return whether that succeeded."""
         # Two numbers on: what was not recorded is missing between the two.
         number = self._opening.segment
         self._opening = msgspec.structs.replace(self._opening, segment=number + 1 if number else 0)

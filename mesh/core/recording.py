@@ -1,17 +1,17 @@
-"""The flight recorder's format: what a core was told, entry by entry.
+"""The flight recorder's format, which stores the inputs of a core, entry by entry.
 
-A core is a function of its inputs, and of what its keyring, its entropy and its store
-answered. A recording holds both, so that `simulations/reexecute.py` can do it all
-again. A recording is a row of *segments*, one file each; a segment is a row of
-blocks, each behind its length and a checksum:
+A core is a function of its inputs, and of the answers of its keyring, its entropy and its store. A
+recording holds both, so that `simulations/reexecute.py` can replay it. A recording is a sequence of
+*segments*, one file each. A segment is a sequence of blocks, each preceded by its length and a
+checksum:
 
     Opening, Image, Steps, Steps, …
 
-The image is the core's whole memory (`image.py`) as the segment begins, so that a
-segment can be replayed without those before it. `Steps` holds whole steps and a link
-of a hash chain over all that the core wrote and sent: a replay that comes to the same
-link did the same things. A recording that was closed in order ends with an opening
-and an image alone, which is the state that it came to.
+The image is the core's whole memory (`image.py`) as the segment begins, so that a segment can be
+replayed without those before it. `Steps` holds whole steps and a link of a hash chain over all that
+the core wrote and sent: a replay that comes to the same link did the same things. A recording that
+was closed cleanly ends with a segment of only an opening and an image, which is the core's final
+state.
 
 An image may take a quarter of the recording's size limit. The default limit grows to make room for
 a larger one. With any other limit, the peer is not recorded until you raise it.
@@ -44,7 +44,7 @@ from protocols.partitions.storage.store import Row
 from protocols.wire import encode
 
 MAGIC = b"MESHREC\n"
-"""Every segment begins with it."""
+"""The first bytes of every segment."""
 FORMAT = 3
 HEAD_BYTES = 8
 LINK_BYTES = 16
@@ -90,7 +90,7 @@ class Recorded(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Took(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """What was ready to leave was taken."""
+    """The driver took the outputs that were ready to leave."""
 
 
 class Signed(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -106,7 +106,7 @@ class Drew(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Asked(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The core was asked for its deadline, and dropped what it found outdated on the way."""
+    """The driver asked for the core's deadline, which made the core drop outdated timers."""
 
 
 class Got(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -138,7 +138,7 @@ Entry = Submitted | Received | Woken | Recorded | Took | Asked | Answer
 
 
 class Opening(msgspec.Struct, frozen=True, array_like=True, tag="opening"):
-    """How a segment begins."""
+    """The header of a segment, which names the peer, its release and the time."""
 
     format: int
     release: str
@@ -161,7 +161,7 @@ class Image(msgspec.Struct, frozen=True, array_like=True, tag="image"):
 
 
 class Steps(msgspec.Struct, frozen=True, array_like=True, tag="steps"):
-    """Whole steps, and the link of the chain that they lead to."""
+    """The entries of some complete steps, and the link of the hash chain after them."""
 
     link: bytes
     entries: tuple[Entry, ...]
@@ -178,7 +178,7 @@ Block = Opening | Image | Steps
 
 
 class RecordingDamaged(MeshError):
-    """A recording that does not read; says where, and why."""
+    """A recording cannot be read. The message says where, and why."""
 
 
 _decode = msgspec.msgpack.Decoder(Block | Compressed).decode
@@ -270,7 +270,7 @@ class Chain:
     """
 
     def __init__(self, link: bytes) -> None:
-        """Goes on from a link."""
+        """Continue the chain from `link`."""
         self._parts: list[bytes | list[Outward]] = []
         self.link = link
 
@@ -284,7 +284,7 @@ class Chain:
         self._parts.append(outward)
 
     def close(self) -> bytes:
-        """Makes the next link, and gives it."""
+        """Hash everything that was added since the last link, and return the new link."""
         parts, self._parts = self._parts, []
         digest = xxhash.xxh3_128(self.link)
         for part in parts:

@@ -1,4 +1,4 @@
-"""What a step writes: one atomic record that holds everything its machines persisted."""
+"""The format of the journal: one atomic record per step, with all that its machines persisted."""
 
 import functools
 import operator
@@ -14,7 +14,7 @@ NEWER = ": a newer release wrote it; install that one, or use another folder"
 
 
 class Unreadable(MeshError):
-    """One record does not decode."""
+    """A journal record cannot be decoded."""
 
 
 class StepRecord(msgspec.Struct, frozen=True):
@@ -33,12 +33,12 @@ class MachineRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SetAside(msgspec.Struct, frozen=True):
-    """What a journal holds, and nobody can take back.
+    """A journal record that cannot be restored, and is left out when the peer starts.
 
     Attributes:
-        machines: whose parts these are; empty where nobody can tell.
-        data: as it was written.
-        why: for people.
+        machines: The machines that wrote the record. It is empty if they are unknown.
+        data: The record's bytes, as they were written.
+        why: The reason, as text for an operator.
     """
 
     machines: tuple[str, ...]
@@ -50,12 +50,12 @@ _decoder = msgspec.msgpack.Decoder(tuple[MachineRecord, ...])
 
 
 def encode_entries(entries: Iterable[tuple[str, msgspec.Struct]]) -> bytes:
-    """One record of what machines persisted in one step, in order."""
+    """Encode the entries that machines have persisted in one step, in order, as one record."""
     return encode(list(entries))
 
 
 def decode_entries(data: bytes) -> tuple[MachineRecord, ...]:
-    """The parts of a record.
+    """Split a step's record into the entries of its machines.
 
     Raises:
         Unreadable: the bytes are not a record.
@@ -74,7 +74,7 @@ def _decoder_of(types: tuple[type[msgspec.Struct], ...]) -> msgspec.msgpack.Deco
 def decode_records(
     records: Iterable[bytes], kinds: Mapping[str, tuple[type[msgspec.Struct], ...]]
 ) -> dict[str, list[msgspec.Struct]]:
-    """What each machine persisted, in order; the arguments are those of `sort_records`.
+    """Decode each machine's records, in order. The arguments are those of `sort_records`.
 
     Raises:
         StorageCorrupt: a record does not decode.
@@ -88,16 +88,16 @@ def decode_records(
 def sort_records(
     records: Iterable[bytes], kinds: Mapping[str, tuple[type[msgspec.Struct], ...]]
 ) -> tuple[dict[str, list[msgspec.Struct]], list[SetAside]]:
-    """What each machine persisted, in order, and the records that do not decode.
+    """Return each machine's decoded records in order, and the records that do not decode.
 
-    Of a step all counts or nothing: it is set aside as a whole.
+    A step's record is atomic, so it is set aside as a whole if any part does not decode.
 
     Args:
         records: the data of step records, oldest first.
         kinds: the types that each machine may have written.
 
     Raises:
-        StorageCorrupt: a newer release wrote it, of which this one knows too little.
+        StorageCorrupt: A newer release wrote a record of a machine or type that is unknown here.
     """
     decoders = {name: _decoder_of(types) for name, types in kinds.items()}
     restored: dict[str, list[msgspec.Struct]] = {name: [] for name in kinds}
@@ -136,7 +136,7 @@ def _decoded(
 
 
 class _Tagged(msgspec.Struct, array_like=True):
-    """Any record, as far as its tag."""
+    """Decodes only the tag of a record."""
 
     tag: str
 

@@ -1,7 +1,8 @@
 """Carries all messages for a member through a third one while the direct link is cut.
 
-See docs/design/membership.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
-the core, and what arrives in an envelope is admitted as if its origin had sent it directly.
+See docs/design/membership.md. The machines know nothing of it: `Relay.divert` rewrites the core's
+outputs, and a message that arrives in an envelope is admitted as if its origin had sent it
+directly.
 
 A *detour* to a member begins when the link to it breaks or does not open, when gossip reaches it
 only through a helper, or when the member probes this peer through a relay.
@@ -82,11 +83,11 @@ from protocols.machine import NEVER, SECOND_NS, Instant
 from protocols.wire import encode
 
 TICK_NS = SECOND_NS // 4
-"""Between the first probes while a relay is being looked for."""
+"""The interval between the first probes of a search for a relay."""
 SEARCH_NS = 2 * TICK_NS
 """The direct link has this long to answer before a relay is used."""
 PROBE_NS = SECOND_NS
-"""Between probes while the relay answers."""
+"""The interval between probes while the relay answers."""
 OVERDUE_NS = PROBE_NS + 2 * TICK_NS
 """Other relays are tried when the one in use has not answered for this long, plus a round trip."""
 GIVE_UP_NS = 4 * SECOND_NS
@@ -94,15 +95,17 @@ GIVE_UP_NS = 4 * SECOND_NS
 OVERLOADED_SEARCH_NS = 60 * SECOND_NS
 """An overloaded peer of a large mesh begins at most one detour in this time."""
 CANDIDATES = 3
-"""Members that are tried as relays at a time."""
+"""How many members are tried as relays at a time."""
 TICKET_NS = 10 * SECOND_NS
 """A ticket is good for this long. That is longer than a link holds a message back."""
 QUIET_NS = 2 * SECOND_NS
-"""After a detour, the member's probes start no new one for this long, or two would never stop."""
+"""After a detour has ended, the member's probes start no new one for this long. Otherwise two peers
+would keep restarting each other's detours."""
 REST_NS = TICKET_NS // 2
 """A detour over standing relays ends when it has rested for this long, before its ticket is old."""
 HELD_LIMIT, HELD_BYTES_LIMIT = 4096, 8 * 1024 * 1024
-"""Messages that wait for a standing relay's first answer, as for a link. Later ones are lost."""
+"""The most messages, and bytes, that wait for a standing relay's first answer. Further messages are
+lost, as on a link that has not opened yet."""
 DIAL_AGAIN_NS, DIALS_APART_NS = 300 * SECOND_NS, 2 * SECOND_NS
 """An outbound-only member may be on the same local network, so it is dialled now and then: each one
 this often, and all of them this far apart, because such dials hold up others."""
@@ -119,7 +122,7 @@ class Path(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Detour:
-    """The way to one member whose direct link is in doubt.
+    """The path through a relay to one member whose direct link may be broken.
 
     Attributes:
         candidate: The member that is tried first as a relay, or no bytes.
@@ -146,7 +149,7 @@ class Detour:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether its relay has answered a probe that was sent after the last message."""
+        """Whether the relay has answered a probe that was sent after the last message."""
         is_sound = bool(self.relay) and not self.is_broken
         return is_sound and self.used_at <= self.probed_at <= self.answered_at
 
@@ -158,7 +161,7 @@ class Detour:
             self.held_bytes = size
 
     def silence_ns(self, now: Instant) -> int:
-        """Return the time since a relay's last answer, less the round trip that the next needs."""
+        """Return the time since a relay's last answer, less an allowance of two round trips."""
         return now - self.answered_at - 2 * self.round_trip_ns
 
     def pause_ns(self, now: Instant) -> int:
@@ -169,13 +172,13 @@ class Detour:
         return min(PROBE_NS, max(TICK_NS, silence_ns // 2))
 
     def needs_relay(self, now: Instant) -> bool:
-        """Return whether it has no relay, or one that may have failed."""
+        """Return whether the detour has no relay, or has a relay that may have failed."""
         return not self.relay or self.is_broken or self.silence_ns(now) >= OVERDUE_NS
 
 
 @dataclass(slots=True)
 class Origin:
-    """How far the batches of one member have been taken.
+    """The newest batch that this peer has accepted from one member through a relay.
 
     Attributes:
         position: The time of the newest batch's ticket, and its sequence number.
@@ -187,21 +190,20 @@ class Origin:
 
 
 class Relay:
-    """This peer's three roles: the origin of envelopes, their relay, and their target.
+    """Sends, forwards and receives envelopes: this peer as their origin, relay and target.
 
     Attributes:
-        due: When `wake` is wanted, or `NEVER`.
+        due: When to call `wake`, or `NEVER`.
         is_active: Whether `divert` has anything to do.
         origins: The members that have sent batches recently.
         linked: The peers to which the last link has opened, and has not failed since.
-        outbound_only: The members that are, each with the time at which it may be dialled again.
-        paths: What the probes have found.
+        outbound_only: The outbound-only members, each with the time when it may be dialled again.
+        paths: Each member's latest answer to a probe.
     """
 
     def __init__(
         self, keyring: Keyring, boot: int, rng: random.Random, gossip: Gossip, bulk: BulkTraffic
     ) -> None:
-        """Take the peer's identity, its view of the members, and its long messages."""
         self._keyring = keyring
         self._me = keyring.peer
         self._boot = boot
@@ -213,7 +215,8 @@ class Relay:
         self._ended: dict[bytes, tuple[Instant, bytes]] = {}
         """When the last detour to a member ended, and its `DetourEnded` if it used a relay."""
         self._sought: dict[bytes, None] = {}
-        """The members without a link that have last been sent something for another's sake."""
+        """The members without an open link to which this peer last sent only an envelope from or
+        for another member."""
         self._sequence = 0
         self._outward: list[Outward] = []
         self.origins: dict[bytes, Origin] = {}
@@ -233,7 +236,7 @@ class Relay:
     # As an origin.
 
     def doubt(self, peer: bytes, candidate: bytes, now: Instant) -> None:
-        """Test the direct link to a member. `candidate` seems to reach it, if it is given."""
+        """Probe the direct link to a member, and try `candidate`, if given, as the first relay."""
         if peer in self._detours or not self._gossip.is_alive(peer) or self._standing(peer):
             return
         if self._gossip.is_overloaded(now):
@@ -255,20 +258,20 @@ class Relay:
                 self._probe(peer, detour, now)
 
     def link_opened(self, peer: bytes, now: Instant) -> None:
-        """Send over this link what has been waiting for a standing relay."""
+        """Note that a link is open, and send over it the messages that waited for a relay."""
         self.linked[peer] = None
         self._sought.pop(peer, None)
         if (detour := self._detours.get(peer)) is not None and detour.held:
             self._end(peer, now)
 
     def link_failed(self, peer: bytes) -> None:
-        """Use a member's standing relays, if it has any."""
+        """Note that the link to a member is down, so that any standing relays of it are used."""
         if peer in self.linked and peer in self.outbound_only:
             self.outbound_only[peer] = 0
         self.linked.pop(peer, None)
 
     def link_unanswered(self, peer: bytes, now: Instant) -> None:
-        """Look for a relay to a member that cannot be dialled, unless only a search wanted it."""
+        """Look for a relay to a member that cannot be dialled, unless the dial was for a search."""
         self.link_failed(peer)
         if peer in self._sought:
             del self._sought[peer]
@@ -276,7 +279,7 @@ class Relay:
             self.doubt(peer, b"", now)
 
     def member_up(self, peer: bytes, is_outbound_only: bool) -> None:
-        """Take note of whether a member has standing relays."""
+        """Record whether a member is outbound-only, and so has standing relays."""
         if is_outbound_only:
             self.outbound_only[peer] = 0
         else:
@@ -288,7 +291,7 @@ class Relay:
             known.pop(peer, None)
 
     def link_closed(self, peer: bytes) -> None:
-        """Look for other relays in place of a member that may be gone."""
+        """Mark the detours through a member as broken, so that they look for another relay."""
         for detour in self._detours.values():
             if detour.relay == peer:
                 detour.is_broken = True
@@ -320,7 +323,7 @@ class Relay:
         self.due = now + TICK_NS if self._detours else min(expiries, default=NEVER)
 
     def divert(self, outward: list[Outward], now: Instant) -> list[Outward]:
-        """Return what leaves the core, with envelopes in place of messages for cut links."""
+        """Return the core's outputs, with the messages for cut links wrapped in envelopes."""
         for each in outward:
             if type(each) is Transmit:
                 self._reroute(each, now)
@@ -409,7 +412,7 @@ class Relay:
         return self._gossip.hosting_limit(peer) == ()
 
     def _answered(self, peer: bytes, answer: PathAnswer, back: bytes, now: Instant) -> None:
-        """Take an answer that the relay `back` has brought, or none."""
+        """Handle the answer to a probe. `back` is the relay that delivered it, or no bytes."""
         there = answer.relay if isinstance(answer, AnswerAround) else back
         if not there:
             self._answered_directly(peer, answer, now)
@@ -480,7 +483,7 @@ class Relay:
     # As a target.
 
     def receive(self, link: bytes, message: msgspec.Struct, now: Instant) -> None:
-        """Take a message about the direct link that has come over that link."""
+        """Handle a probe, its answer or a `DetourEnded` that has arrived over the direct link."""
         match message:
             case PathProbe():
                 self._answer(link, message.stamp, b"", now)
@@ -490,7 +493,7 @@ class Relay:
                 self._advance(link, message.ticket, message.sequence, None, now)
 
     def open(self, relay: bytes, envelope: Relayed, now: Instant) -> tuple[msgspec.Raw, ...]:
-        """Take an authentic envelope for this peer, and return the messages in it if they are new.
+        """Open an authentic envelope for this peer, and return its messages if they are new.
 
         Raises:
             Malformed: Its origin has signed a body that does not decode.
@@ -525,14 +528,14 @@ class Relay:
             self._send(each, envelope_for(self._keyring, prober, answer))
 
     def is_superseded(self, link: bytes) -> bool:
-        """Return whether what a link brings now was sent before batches that have been taken."""
+        """Return whether a peer's direct messages are older than its accepted relayed batches."""
         origin = self.origins.get(link)
         return origin is not None and origin.boot is not None and origin.boot == self._boot_of(link)
 
     def _advance(
         self, peer: bytes, ticket: Stamp, sequence: int, boot: int | None, now: Instant
     ) -> bool:
-        """Move a member's position forward. Return False for a replay, or for what is late."""
+        """Move a member's position forward. Return False for a replayed or late batch."""
         if not self._is_mine(ticket, now - TICKET_NS + 1, now):
             return False
         known, position = self.origins.get(peer), (ticket.at, sequence)
@@ -555,7 +558,7 @@ class Relay:
         return stamp.process == self._process and since <= stamp.at <= now
 
     def _send(self, to: bytes, message: bytes) -> None:
-        """Send over the direct link. Nothing here rests on a record, so it passes no gate."""
+        """Send over the direct link. The message depends on no record, so it bypasses the gate."""
         self._outward.append(Transmit(to, (message,)))
         self.is_active = True
 

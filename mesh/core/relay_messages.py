@@ -1,4 +1,4 @@
-"""What two peers say to each other through a relay, and to test the link between them."""
+"""The messages that two peers exchange through a relay, and those that test their direct link."""
 
 from collections.abc import Iterator, Sequence
 from typing import Annotated
@@ -19,7 +19,7 @@ from protocols.wire import (
 )
 
 BATCH_BYTES = 2 * MESSAGE_LIMIT
-"""Bytes of the messages in one envelope."""
+"""The most bytes of messages in one envelope."""
 BODY_LIMIT = BATCH_BYTES + 256
 ENVELOPE_LIMIT = BODY_LIMIT + 256
 """An envelope holds whole messages, so it may be longer than any of them."""
@@ -97,7 +97,7 @@ BODIES = Codec((PathProbe, PathAnswer, AnswerAround, Batch))
 """Decodes what an envelope holds."""
 DOMAIN = tag_of(Relayed)
 ENVELOPE_PREFIX = encode((DOMAIN, 0, 0, 0, 0))[:-4]
-"""How an encoded envelope begins."""
+"""The first bytes of every encoded envelope."""
 
 
 def envelope_for(keyring: Keyring, target: bytes, message: msgspec.Struct) -> bytes:

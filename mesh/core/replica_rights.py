@@ -21,9 +21,9 @@ from protocols.tasks.messages import Adopt, PausesTold
 from protocols.tasks.parameters import TERM
 
 RESTRICTED_KINDS = frozenset((*FROM_REPLICAS, *FROM_LEADERS, Adopt))
-"""The kinds of messages that may need the right; `needs_right` decides."""
+"""The kinds of messages that may need the right to hold replicas; `needs_right` decides."""
 EARLY_LIMIT = 128
-"""Messages that wait for their senders' records. The oldest one makes room."""
+"""The most messages that wait for their senders' records. The oldest is dropped first."""
 EARLY_NS = 5 * SECOND_NS
 """A message that has waited for longer counts as lost."""
 

@@ -1,11 +1,12 @@
-"""A core from a journal that may hold what nobody can take back: it is set aside, the rest opens.
+"""Restores a core from its journal, and sets aside the records that cannot be restored.
 
-A record that does not decode, or that its machine refuses, costs what it told and no more.
-Two machines may not simply go on without one, and take the journal for an older copy from a
-record that breaks them on. Who votes has promised others not to sign
-against what it signed: it asks the other electors before it signs again
-(docs/design/voting.md#a-disk-that-is-an-older-copy). The blackboard asks for what its
-disk lacks at each start, and writes under numbers that nobody has seen.
+If a record does not decode, or its machine rejects it, only the contents of that record are lost.
+
+The two voting machines cannot simply skip a record, because an elector has promised not to
+contradict what it has signed. They drop their records from the rejected one onwards, and treat the
+journal as an older copy. So the elector asks the other electors before it signs again
+(docs/design/voting.md#a-disk-that-is-an-older-copy). The blackboard asks other peers at each start
+for the data that its disk lacks, and writes under sequence numbers that nobody has seen.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,13 +23,14 @@ from protocols.voting.records import ReadmissionRecord
 ELECTORS = frozenset({VOTING, LOG})
 """The machines that may not forget what they signed."""
 ASIDE_LIMIT = 64
-"""More records than so many are no accident, and the peer does not start without them."""
+"""The most records that may be set aside. With more, the damage is no isolated accident, and the
+peer refuses to start."""
 
 
 def restored_core(
     make: Callable[[], PeerCore], records: Iterable[bytes], now: Now
 ) -> tuple[PeerCore, list[SetAside]]:
-    """A core with what a journal holds, and what of it had to be set aside.
+    """Return a core that is restored from a journal, and the records that were set aside.
 
     Args:
         make: gives a new core, the same each time.
@@ -36,7 +38,7 @@ def restored_core(
         now: the time of the start.
 
     Raises:
-        StorageCorrupt: too much of it is not as it should be.
+        StorageCorrupt: Too many of the records cannot be restored.
     """
     by_machine, aside = sort_records(records, RECORD_KINDS)
     while True:
@@ -60,7 +62,7 @@ def restored_core(
 
 
 def _as_older_copy(by_machine: dict[str, list[msgspec.Struct]]) -> dict[str, list[msgspec.Struct]]:
-    """What has electors ask the others before they sign."""
+    """Add the records that make this elector ask the others before it signs again."""
     doubted = dict(by_machine)
     for machine in sorted(ELECTORS):
         records = by_machine[machine]

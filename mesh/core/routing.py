@@ -1,4 +1,4 @@
-"""Which machine's event is which other machine's command.
+"""Routes the events of each machine to the other machines, as their commands.
 
 The protocols know nothing of each other; this table is all that joins them.
 """
@@ -107,7 +107,7 @@ RECORD_KINDS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "blobs": BLOB_RECORDS,
     "clock": (DateNoted,),
 }
-"""What each machine may have written."""
+"""The types of journal records that each machine may have written."""
 
 MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(GOSSIP_KINDS, "gossip"),
@@ -122,7 +122,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(BACKUP_KINDS, "backups"),
     **dict.fromkeys(EVENT_KINDS, "events"),
 }
-"""Which machine takes a message."""
+"""The machine that handles each type of message."""
 
 Routed = tuple[str, msgspec.Struct]
 
@@ -271,7 +271,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     voting_events.ElectorContradicted: (VOTING,),
     voting_events.LogContradicted: (VOTING,),
 }
-"""Which machines take an event of another as it is, in this order."""
+"""For each type of event, the machines that receive it unchanged, in this order."""
 
 
 ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
@@ -292,7 +292,7 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
 
 
 ROUTED = frozenset((*TAKERS, *ROUTES))
-"""Events that some machine takes."""
+"""The types of events that are routed to some machine."""
 PARTITION_NEWS = frozenset(
     (
         partition_events.LeadershipStarted,
@@ -429,4 +429,4 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
         and kind.__module__ == task_commands.__name__
     },
 }
-"""Which machine takes a command that comes from outside the core."""
+"""The machine that handles each type of command from outside the core."""

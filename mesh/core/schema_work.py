@@ -1,15 +1,15 @@
-"""How much work a schema makes of a value, found without doing it.
+"""Estimates the most steps that validating a value against a schema can take, without validating.
 
-A schema may have a part of a value tried by many of its own parts: `allOf`, `anyOf` and
-references multiply, so that 2 kB which name the next thing twice, thirty times over, are a
-billion steps. What a schema does with a value is bounded by what it does with one part of it
-at each depth, and that by sums over its own parts:
+Many subschemas may apply to the same part of a value, and `allOf`, `anyOf` and references multiply
+their number. A schema of 2 kB, in which each of thirty definitions refers to the next one twice,
+takes a billion steps. The work for a value is bounded by the work for one of its parts at each
+depth, and that work by sums over the subschemas:
 
     steps at depth 0    its keywords, and the steps of all that is applied beside it
     steps at depth n    the most that all of these do with any one field or element, n - 1 below
 
-Where that grows from depth to depth (unions of trees), a schema may be too much for deep values
-and good for all others.
+If the steps grow with the depth, as with unions of trees, a schema may be too expensive for deep
+values and acceptable for all others.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -20,25 +20,29 @@ from urllib.parse import unquote, urldefrag, urljoin
 from mesh.definitions.limits import DEPTH_LIMIT, SCHEMA_DEPTH_LIMIT, SCHEMA_STEPS_LIMIT
 
 TOO_MANY = 1 << 60
-"""Stands for this number and all above."""
+"""The cap on counts of steps. It stands for this number and all larger ones."""
 SUMS_LIMIT = 200_000
-"""Sums made for one schema; the depths that they do not reach count as too much."""
+"""The most additions in the estimate for one schema. Depths that they do not reach count as too
+expensive."""
 AGAIN = 4
-"""How often what is beside `unevaluatedProperties` counts: it is tried again for each field."""
+"""The factor for the subschemas beside `unevaluatedProperties`, because they are tried again for
+each field."""
 FOREIGN_STEPS = 1_000
-"""Of a schema of the standard's own, which is all that may be referred to outside."""
+"""The steps assumed for one of JSON Schema's own metaschemas, which are the only external schemas
+that a schema may refer to."""
 
 COMPARED_STEPS = 32
-"""Of one part of a constant that a value is compared with, where it is neither text nor whole."""
+"""The steps for comparing a value with one part of a constant that is neither a string nor an
+integer."""
 UNIQUE_STEPS = 16
-"""Of an element that is to be unlike all others."""
+"""The steps for each element of a list with `uniqueItems`."""
 
 Name = str | int
-"""A field of an object, or a place in a list."""
+"""The name of an object's field, or an index in a list."""
 
 
 class _Part:
-    """A schema within a schema, and those that it applies to the same value, and below it."""
+    """A subschema, with the schemas that it applies to the same value and to the value's parts."""
 
     __slots__ = ("below", "beside", "compared", "cost", "named")
 
@@ -63,7 +67,7 @@ class _Part:
             ("additionalItems", "contains", "unevaluatedItems", *(() if is_tuple else ("items",))),
         )
         self.below = _schemas(fields), _schemas(elements)
-        """What applies to any field of an object, and to any element of a list."""
+        """The schemas that apply to every field of an object, and to every element of a list."""
         required = schema.get("required")
         self.cost = 1 + len(self.named) + (len(required) if isinstance(required, list) else 0)
         choices = schema.get("enum")
@@ -73,10 +77,10 @@ class _Part:
         # However many choices there are, one value may be compared with them.
         self.cost += min(COMPARED_STEPS * parts, SCHEMA_STEPS_LIMIT // 2)
         self.compared = UNIQUE_STEPS if schema.get("uniqueItems") else 0
-        """Steps for each element, whatever applies to it."""
+        """The steps for each element, in addition to those of the schemas that apply to it."""
 
     def parts(self) -> list[dict[str, Any]]:
-        """All that it applies."""
+        """Return all subschemas that this one applies directly."""
         return [*self.beside, *_schemas(self.named.values()), *self.below[0], *self.below[1]]
 
 
@@ -95,7 +99,7 @@ def _size(constant: Any) -> int:
 
 
 def _schemas(found: Iterable[Any]) -> list[dict[str, Any]]:
-    """Those that do more than say yes or no."""
+    """Return the schemas that are objects, as opposed to `true` and `false`."""
     return [each for each in found if isinstance(each, dict)]
 
 
@@ -113,7 +117,7 @@ def _values(schema: Mapping[str, Any], keys: Iterable[str]) -> Iterator[Any]:
 
 
 class _References:
-    """Where references lead within one schema."""
+    """Resolves the references within one schema."""
 
     def __init__(self, root: Any) -> None:
         self._bases: dict[int, str] = {}
@@ -144,7 +148,7 @@ class _References:
         return base
 
     def of(self, schema: dict[str, Any]) -> list[Any]:
-        """What a schema refers to."""
+        """Return the schemas that a subschema refers to."""
         found = []
         for key in ("$ref", "$dynamicRef", "$recursiveRef"):
             reference = schema.get(key)
@@ -174,10 +178,12 @@ _FOREIGN: dict[str, Any] = {}
 
 
 def steps_of(schema: Any) -> list[int]:
-    """The most steps for one part of a value, by its depth; the last counts for all below.
+    """Return the most steps that validating one part of a value can take, for each depth.
+
+    The last number also holds for all greater depths.
 
     Raises:
-        ValueError: it is nested too deep, or applies itself to a value before it looks at it.
+        ValueError: The schema is nested too deeply, or refers to itself in an endless loop.
     """
     if not isinstance(schema, dict):
         return [1]
@@ -222,7 +228,7 @@ def steps_of(schema: Any) -> list[int]:
 def _below(
     parts: dict[int, _Part], order: list[int], steps: dict[int, int], limit: int
 ) -> tuple[dict[int, int], int]:
-    """The steps of each schema for one field or element, from those that are applied to it."""
+    """Return each subschema's steps for a field or element one level deeper, and the sums made."""
     of_any: dict[int, tuple[int, int]] = {}
     of_named: dict[int, dict[Name, int]] = {}
     sums = 0

@@ -1,8 +1,9 @@
 """Checks values against JSON Schema, compiled once per schema.
 
-Checks are made on a peer's loop, so that none may take long: what a schema may make of a
-value is bounded beforehand (`schema_work`). What is wrong is told of a small part of the
-value, since the library makes an error of each wrong element before it shows the first.
+Checks run on a peer's event loop, so none may take long. The work that a check can take is
+therefore estimated and limited beforehand (`schema_work`). Errors are reported for a small part of
+the value only, because the library builds an error for every invalid element before it returns the
+first.
 """
 
 import json
@@ -23,19 +24,23 @@ from mesh.definitions.limits import CHECK_STEPS_LIMIT, ITEMS_LIMIT, SCHEMA_STEPS
 Check = Callable[[object], str | None]
 Formats = Mapping[str, Callable[[str], bool]]
 SENSITIVE, MASK = b'"sensitive":true', "[sensitive]"
-"""How a schema marks a value, and what stands for values of such a schema in faults."""
+"""The keyword that marks a value as sensitive, and the text that replaces the values of such a
+schema in error messages."""
 FAULTS_SHOWN = 3
-"""A name that was misspelt is two faults: one too many, and one that is missing."""
+"""The most errors in one message. A misspelt name causes two: an unexpected field and a missing
+one."""
 EXPLAINED_STEPS = 2_000
-"""Steps of a value whose errors are all made: each takes a thousand times as long as a step."""
+"""The most steps of a value whose errors are listed, because building an error takes a thousand
+times as long as a step."""
 PATTERN_BYTES = 100_000
-"""Memory of a compiled pattern that is quick on texts of any length."""
+"""The most memory of a compiled pattern that counts as fast on texts of any length."""
 PATTERN_TEXT_LIMIT = 64 * 1024
-"""Characters that are matched with larger ones."""
+"""The most characters that are matched against a pattern larger than `PATTERN_BYTES`."""
 SEARCHED = 1_000
-"""Lists and objects among which the longest list is looked for."""
+"""The most lists and objects that are searched for a value's longest list."""
 INFINITE, NO_NUMBER = 2**52 - 0.5, 2**52 - 1.5
-"""Stand for what JSON has no word for: far beyond usual bounds, and no whole numbers."""
+"""The stand-ins for infinity and NaN, which JSON lacks. They are far beyond usual bounds, and are
+not integers."""
 _DECIMAL = re.compile(r"-?\d+(?:\.\d+)?(?:E[+-]\d+)?", re.ASCII)
 _WORDS = {
     repr(-NO_NUMBER): "NaN", repr(NO_NUMBER): "NaN",
@@ -44,15 +49,15 @@ _WORDS = {
 
 
 def compile_schema(schema: bytes, formats: Formats | None = None) -> Check:
-    """A check that answers None for a valid value, else what is wrong and where.
+    """Compile a schema to a function that returns None for a valid value, or else the errors.
 
     Args:
         schema: JSON text.
-        formats: checks of texts, by the name of their format. Without them formats do not count.
+        formats: checks of texts, by the name of their format. Without them, formats are ignored.
 
     Raises:
         ValueError: `schema` is not a JSON Schema, or refers to something outside itself.
-        TooMuchWork: it makes too much of any value.
+        TooMuchWork: checking even the smallest value would take too many steps.
     """
     try:
         parsed = json.loads(schema)
@@ -90,7 +95,7 @@ def _validator(
 
 
 class _Compiled:
-    """A check by a compiled schema, and the text that it came from."""
+    """A compiled schema that can be called to check a value. It is pickled as its source text."""
 
     def __init__(
         self,
@@ -166,7 +171,10 @@ class _Compiled:
             return None
 
     def _narrowed(self, value: object) -> tuple[object, int, list[Any]]:
-        """A value with less in its longest list, as wrong: where that began there, and its path."""
+        """Shorten the longest list of an invalid value, such that the value stays invalid.
+
+        Return the smaller value, the index at which the remaining part began, and the list's path.
+        """
         path, longest = _longest_list(value)
         begin = 0
         while len(longest) > 1 and self._work(value) > EXPLAINED_STEPS:
@@ -187,7 +195,7 @@ class _Compiled:
 def _fault(
     error: jsonschema_rs.ValidationError, moved: list[Any] | None = None, by: int = 0
 ) -> str:
-    """An error in a line; the places in the list at `moved` are `by` higher."""
+    """Format an error as one line, and add `by` to its index in the list at the path `moved`."""
     steps: list[Any] = list(error.instance_path)
     if by and moved is not None and steps[: len(moved)] == moved and len(steps) > len(moved):
         steps[len(moved)] += by
@@ -240,7 +248,7 @@ def _with(value: Any, path: list[Any], part: list[Any]) -> Any:
 
 
 def _is_finite(value: object) -> bool:
-    """Whether JSON has a word for each number in a value; the validator takes others for null."""
+    """Return whether all numbers in a value are finite. The validator treats others as null."""
     try:
         json.dumps(value, allow_nan=False)
     except ValueError:
@@ -249,7 +257,7 @@ def _is_finite(value: object) -> bool:
 
 
 def _finite(value: object, no_number: float) -> object:
-    """The same value with numbers that the validator compares as the others are."""
+    """Return a value with stand-ins for NaN and infinity, which the validator can compare."""
     if isinstance(value, dict):
         return {key: _finite(each, no_number) for key, each in value.items()}
     if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""The parameters of one core: each machine's own handful, side by side."""
+"""The settings of one core, which group the parameters of each of its machines."""
 
 import msgspec
 

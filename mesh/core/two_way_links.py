@@ -54,9 +54,9 @@ from protocols.machine import NEVER, SECOND_NS, Instant
 SILENCE_NS = SECOND_NS // 2
 """A member that is in doubt has this long to send something before it is asked for a link."""
 STRANGER_NS = 3 * SECOND_NS
-"""The same for a peer that is not a live member, while others are."""
+"""Like `SILENCE_NS`, for a peer that is not a live member while other peers are."""
 PAUSE_NS, PAUSE_LIMIT_NS = SECOND_NS, 60 * SECOND_NS
-"""Between requests that come to nothing: the first pause, and the longest."""
+"""The first and the longest pause between requests for a link that fail."""
 HEARD_NS, REVIEW_NS = 10 * SECOND_NS, 2 * SECOND_NS
 """For how long a frame shows that its sender can dial this peer, and how often that is judged."""
 
@@ -68,7 +68,7 @@ class OpenTwoWay(msgspec.Struct, frozen=True):
 
 
 class CloseTwoWay(msgspec.Struct, frozen=True):
-    """A job: end that link, or the request for it, and say no more about it."""
+    """A job: close the two-way link to a peer or cancel the request, and report nothing more."""
 
     peer: bytes
 
@@ -94,8 +94,8 @@ class TwoWayLinks:
             ones while it has none, because losing a relay does not make it reachable.
         heard_at: When the last frame came from each peer. The core fills it in, and bounds it.
         silent: The members that may be unable to dial it.
-        jobs: What the driver is to do. The core takes them out.
-        due: When `wake` is wanted, or `NEVER`.
+        jobs: The jobs for the driver. The core takes them out.
+        due: When to call `wake`, or `NEVER`.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class TwoWayLinks:
         has_replicas: Callable[[bytes], bool],
         heard_at: dict[bytes, Instant],
     ) -> None:
-        """Take the view of the members, and the peers to which a link is known to work."""
+        """`linked` contains the peers to which a link is known to work."""
         self._me = me
         self._gossip = gossip
         self._linked = linked
@@ -129,7 +129,7 @@ class TwoWayLinks:
             self._plan(self.silent.setdefault(peer, _Retry()), due)
 
     def link_opened(self, peer: bytes, now: Instant) -> None:
-        """Take note that this peer can dial another. Whether that can answer is still open."""
+        """Note that this peer can dial another, which may still be unable to dial back."""
         if peer in self.relays:
             self.doubt(peer, now, 0)
         elif peer in self.silent or not self._gossip.alive():
@@ -138,13 +138,13 @@ class TwoWayLinks:
             self.doubt(peer, now, STRANGER_NS)
 
     def heard(self, peer: bytes, now: Instant) -> None:
-        """Take note of a frame that a silent member has sent directly, and so could dial."""
+        """Note that a silent member has sent a frame directly, so it can dial this peer."""
         if self._gossip.is_alive(peer):
             del self.silent[peer]
             self._close(peer, now)
 
     def member_up(self, peer: bytes, now: Instant) -> None:
-        """Drop a relay that may not read others' messages, or search on among new members."""
+        """Drop a member as a relay if it has a hosting limit, or else consider it as a relay."""
         if self._gossip.hosting_limit(peer):
             self._close(peer, now)
         elif self._is_searching:
@@ -152,7 +152,7 @@ class TwoWayLinks:
             self._plan(self._search, now)
 
     def member_down(self, peer: bytes, now: Instant) -> None:
-        """Replace a relay that is down. It may only have lost its way to this peer."""
+        """Replace a relay that is reported as down. It may only be unable to reach this peer."""
         if peer in self._open:
             self._close(peer, now)
         if self._gossip.contact(peer) is not None:
@@ -166,7 +166,7 @@ class TwoWayLinks:
         self.heard_at.pop(peer, None)
 
     def changed(self, news: TwoWayChanged, now: Instant) -> None:
-        """Take what has become of a request or a link."""
+        """Handle the driver's report that a two-way link has opened, is needless, or has closed."""
         peer = news.peer
         if peer not in self._asked and peer not in self._open:
             return

@@ -24,7 +24,7 @@ from protocols.versions import INTRODUCED, ActiveVersion, Software
 from protocols.wire import Signed, tag_of
 
 HELD_LIMIT = 1024
-"""Messages that wait for one member. The oldest one makes room."""
+"""The most messages that wait for one member. The oldest is dropped first."""
 HELD_MEMBERS_LIMIT = 256
 HELD_NS = 5 * SECOND_NS
 PASSING = frozenset(tag_of(kind) for kind in GOSSIP_KINDS).difference(INTRODUCED)
@@ -39,7 +39,7 @@ class VersionBarrier:
 
     Attributes:
         software: What this peer runs.
-        has_version: It is not joining, so members may have a lower version than it has.
+        has_version: This peer is not joining, so members may have a lower version than it has.
         has_inactive_formats: This release knows formats that it may not use yet.
         level: Members that are known to have this version and to support it. The core clears this
             before each input of gossip, which alone changes their records.
@@ -54,7 +54,7 @@ class VersionBarrier:
         self.change(software)
 
     def change(self, software: Software) -> None:
-        """Take a new description of this peer, whose active version is already on disk."""
+        """Switch to this peer's new `Software`, whose active version is already on disk."""
         assert software.written >= self._version.number, "the active version never falls"
         self.software = software
         self.level.clear()
@@ -81,7 +81,7 @@ class VersionBarrier:
         return record is None or self.software.works_with(record.software)
 
     def release(self, effects: list[Effect], now: Instant) -> list[Effect]:
-        """Return the effects that may leave, after the messages that need not wait any longer."""
+        """Return the effects that may leave, preceded by held messages that may now be sent."""
         released: list[Effect] = []
         for peer, held in list(self.held.items()):
             while held and held[0][0] <= now:
@@ -101,7 +101,7 @@ class VersionBarrier:
         return released
 
     def may_have_to_wait(self, effects: list[Effect]) -> bool:
-        """Return False if `release` would hold none of these, which is so in nearly every step."""
+        """Return False if `release` would hold none of the effects, as in nearly every step."""
         for effect in effects:
             if type(effect) is Send:
                 if effect.to not in self.level and not self._is_level(effect.to):

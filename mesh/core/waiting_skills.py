@@ -21,7 +21,8 @@ from protocols.wire import encode
 
 PREFIX = "mesh/skills/"
 WAITING_SKILLS_LIMIT = 1024
-"""The most skills that wait for workers. Beyond it, the last ones by name do not."""
+"""The most skills that can wait for workers. If there are more, the last ones by name are
+ignored."""
 
 
 def declaration_written(event: WaitingDeclared) -> WriteBoard:
@@ -33,7 +34,7 @@ def declaration_written(event: WaitingDeclared) -> WriteBoard:
 
 
 def may_have_changed(event: EntriesChanged) -> bool:
-    """Return whether the entries have to be read again."""
+    """Return whether a change of the blackboard may have affected the waiting skills."""
     return event.is_partial or any(key.startswith(PREFIX) for key in event.keys)
 
 

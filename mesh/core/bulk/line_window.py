@@ -1,4 +1,4 @@
-"""How many bytes may be on their way, so that the line is busy and its queue stays short.
+"""The congestion window: how many bytes may be in flight without building a long queue.
 
 The model is BBR's (Cardwell et al. 2016): the highest recent delivery rate, times the least round
 trip. On top of that comes a queue of `TARGET_NS`, which is LEDBAT's target (RFC 6817). TCP below us
@@ -24,16 +24,17 @@ CROWDED_NS = 5 * TARGET_NS
 RATE_PERIOD_NS = 3 * SECOND_NS
 """A delivery rate is remembered for between one and two such periods."""
 NEAR_NS = 5 * MILLISECOND_NS
-"""A path that has ever been this fast has no slow line in it."""
+"""A path whose round trip has ever been this short has no slow line in it."""
 SHARED_BYTES = 128 * 1024
-"""The largest window that the delay of others justifies on any other path. Senders that share a
-line would otherwise take each other's queue for its length, and keep outbidding each other."""
+"""The largest window that delay from other traffic can justify on a path that is not near. Without
+this limit, senders that share a line would mistake each other's queues for the path's own delay,
+and keep enlarging their windows."""
 STEPS = 8
-"""How often in one window the receiver should confirm what it has."""
+"""How many times per window the receiver should confirm the bytes that it has received."""
 
 
 class Window:
-    """The window of one sender. It is told what is sent and confirmed, as running totals of bytes.
+    """The congestion window of one sender, which counts sent and confirmed bytes as totals.
 
     Attributes:
         round_trip_ns: The latest round trip, including queues, or 0 before the first.
@@ -42,19 +43,19 @@ class Window:
     def __init__(self) -> None:
         self.sent = self.confirmed = 0
         self._sends: deque[tuple[int, Instant, int, Instant, bool]] = deque()
-        """For each send: its total and time, the confirmed total and its time, and whether the
-        window was about at its smallest."""
+        """For each send: the total sent and its time, the total confirmed and its time, and whether
+        the window was close to its minimum."""
         self._confirmed_at: Instant = 0
         self.reset()
 
     def reset(self) -> None:
-        """Start again on a path of which nothing is known, with nothing on its way."""
+        """Forget all measurements of the path, and count no bytes as in flight."""
         self.confirmed = self.sent
         self._sends.clear()
         self._size = LEAST_BYTES
         self.round_trip_ns = 0
         self._least_ns = self._base_ns = NEVER
-        """The least round trip, and that with the delay that others cause."""
+        """The shortest round trip, and the same plus the delay that other traffic causes."""
         self._period = 0
         self._rate = self._earlier_rate = 0
 
@@ -68,12 +69,12 @@ class Window:
         return self._size if now // RATE_PERIOD_NS <= self._period + 1 else LEAST_BYTES
 
     def step(self, now: Instant) -> int:
-        """Return after how many bytes the receiver should confirm what it has."""
+        """Return the number of bytes after which the receiver should send a confirmation."""
         step = self.size(now) // STEPS
         return max(step, LEAST_BYTES // 2) if self.is_near else step
 
     def room(self, now: Instant) -> int:
-        """Return how many more bytes may be sent. It is negative if there are too many already."""
+        """Return how many more bytes may be sent, which is negative if the window is exceeded."""
         return self.size(now) - self.sent + self.confirmed
 
     def add(self, count: int, now: Instant) -> None:
@@ -85,7 +86,7 @@ class Window:
         self._sends.append((self.sent, now, self.confirmed, self._confirmed_at, is_small))
 
     def confirm(self, total: int, now: Instant) -> None:
-        """Take the receiver's word that the bytes up to a total have left the line just now."""
+        """Record that the receiver has confirmed the bytes up to `total`, and resize the window."""
         if not self.confirmed < total <= self.sent:
             return
         self.confirmed, self._confirmed_at = total, now

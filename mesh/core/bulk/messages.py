@@ -1,4 +1,4 @@
-"""What two peers say to each other to pace their data."""
+"""The messages with which two peers pace the data that they send each other."""
 
 from typing import Annotated
 
@@ -24,7 +24,7 @@ class Piece(Message, frozen=True, array_like=True, tag="core.piece"):
 
 
 class Mark(Message, frozen=True, array_like=True, tag="core.mark"):
-    """Asks for a `Marked`, which shows that all that was sent before it has left the line.
+    """Asks for a `Marked`, which shows that all data sent before the mark has left the line.
 
     Attributes:
         waited_ns: The age of the oldest message that the sender has yet to deliver, or 0 if the

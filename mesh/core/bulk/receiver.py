@@ -1,11 +1,11 @@
-"""Puts the long messages of one peer together, whichever link or relay their pieces come by."""
+"""Reassembles one peer's long messages from their pieces, over whichever path those arrive."""
 
 from mesh.core.bulk.messages import Mark, Marked, Piece
 from protocols.wire import BULK_LIMIT
 
 
 class Receiver:
-    """Takes pieces only in order. The answers to its marks tell the sender where to go on."""
+    """Accepts pieces only in order. Its answers to marks tell the sender where to resume."""
 
     def __init__(self) -> None:
         self._session = -1
@@ -19,7 +19,7 @@ class Receiver:
         return bool(self._whole)
 
     def take(self, piece: Piece) -> bytes | None:
-        """Return the whole message if this piece is its end."""
+        """Append a piece if it is the next in order, and return the message once it is complete."""
         if piece.session != self._session and not piece.position:
             self._session, self._position, self._whole = piece.session, 0, bytearray()
         if piece.session != self._session or piece.position != self._position:
@@ -34,6 +34,6 @@ class Receiver:
         return whole
 
     def answer(self, mark: Mark) -> Marked:
-        """Return the answer to a mark."""
+        """Answer a mark with the position up to which its session's stream has arrived."""
         position = self._position if mark.session == self._session else 0
         return Marked(mark.session, mark.number, position)

@@ -1,4 +1,4 @@
-"""Keeps an overloaded peer from repeating itself.
+"""Keeps an overloaded peer from retransmitting requests too soon.
 
 The protocols repeat a request when its answer is late, in case it was lost. In an overloaded mesh
 it is waiting in a queue instead, and each copy would be read and answered too. So a peer that seems
@@ -28,7 +28,7 @@ class Repeats:
         self._sent_at: dict[tuple[bytes, msgspec.Struct], Instant] = {}
 
     def is_too_soon(self, send: Send, now: Instant) -> bool:
-        """Return whether a message is to be dropped, and otherwise note that it is sent."""
+        """Return whether to drop a request as a recent repeat. If not, record it as sent."""
         patience_ns, key = self._overlay.patience_ns, (send.to, send.message)
         if not patience_ns:
             self._sent_at.clear()

@@ -1,10 +1,11 @@
 """Sends the data for one peer within a window, and resumes long messages where they broke off.
 
-Messages wait in *lanes*, which take turns. One that fits a frame leaves whole, and is never sent
-again from here. A longer one leaves in pieces, and is kept until the receiver has all of it.
+Messages wait in *lanes*, which take turns. A message that fits a frame leaves whole, and is never
+sent again from here. A longer one leaves in pieces, and is kept until the receiver has all of it.
 
-A path keeps its order, so the answer to a mark shows what has become of all that was sent before.
-Only such an answer makes a piece leave again. Silence causes nothing but further marks.
+A path keeps its order, so the answer to a mark shows whether the data sent before it has arrived.
+Only such an answer causes a piece to be retransmitted. If no answer comes, the sender only sends
+further marks.
 
 When a message leaves depends on its kind and size:
 
@@ -25,8 +26,8 @@ Each answer gives a round trip and a delivery rate. The window is the highest ra
 to six seconds, times the least round trip plus 100 ms. It stays between 32 KiB and 1 MiB. A remote
 worker's link uses the same window for its stream.
 
-After a new link or a change of relay, the first answer says where to resume. What waits is dropped
-after 20 s without progress, or when gossip gives the member up.
+After a new link or a change of relay, the first answer says where to resume. Queued messages are
+dropped after 20 s without progress, or when gossip reports the member as down.
 
 Invariants:
     bulk-at-most-once: a message is put together once at most, also if the receiver restarts.
@@ -44,24 +45,25 @@ from protocols.neighbours import NO_FORWARDING, Overlay
 from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, encode
 
 QUEUE_BYTES = 64 * 1024 * 1024
-"""The bytes that are kept for one peer. A message beyond them is dropped."""
+"""The most bytes that are queued for one peer. A message that does not fit is dropped."""
 ASK_FIRST_NS, ASK_MOST_NS = 100 * MILLISECOND_NS, SECOND_NS
-"""The pauses between marks while none is answered, on top of a round trip and of half the patience
-of a peer that seems slow."""
+"""The first and the longest pause between unanswered marks. A round trip is added to it, and also
+half of `Overlay.patience_ns` if this peer seems slow."""
 GIVE_UP_NS = RESUMES_NS
-"""All that waits is dropped after this long without progress."""
+"""All queued messages are dropped after this long without progress."""
 ANSWER_NS = SECOND_NS
 """For at least this long after a slow delivery, a copy of the message is dropped."""
 REMEMBERED_BYTES = BULK_LIMIT
-"""The delivered messages that are kept to recognise such copies."""
+"""The most bytes of delivered messages that are kept in order to recognise copies of them."""
 ENDS_BYTES = 128
 
 Frame = tuple[bytes, ...]
-"""Messages that end with a mark. Each needs a frame of its own, for frames arrive only whole."""
+"""Messages that end with a mark. Each such group is sent as a frame of its own, because a frame is
+delivered only when all of it has arrived."""
 
 
 class _Message:
-    """A message in the queue. A long one that has begun has its `start` in the stream."""
+    """A queued message. For a long one that has begun, `start` is its position in the stream."""
 
     __slots__ = ("data", "key", "queued_at", "start")
 
@@ -77,32 +79,33 @@ class _Message:
 
 
 class Sender:
-    """The data for one peer.
+    """Queues and paces the messages that go to one peer.
 
     Attributes:
         lanes: The messages that have not left completely. The first lane has the next turn.
-        due: When `wake` is wanted, or `NEVER`.
+        due: When to call `wake`, or `NEVER`.
     """
 
     def __init__(self, session: int, overlay: Overlay = NO_FORWARDING) -> None:
-        """Take a random number, from which the sessions are counted."""
+        """`session` is a random number, from which the sessions are counted."""
         self._overlay = overlay
         self.lanes: dict[Hashable, deque[_Message]] = {}
         self.window = Window()
         self.due: Instant = NEVER
         self._bytes = 0
         self._known: dict[Hashable, _Message] = {}
-        """The messages of which a copy is dropped. The key, their length and ends, only finds them:
-        all their bytes are compared."""
+        """The messages whose duplicates are dropped. The key, which is a message's length and its
+        two ends, only serves to find a candidate. All bytes are then compared."""
         self._delivered: deque[tuple[Instant, _Message]] = deque()
         self._delivered_bytes = 0
         self._session = session
         self._stream: deque[_Message] = deque()
         """The long messages that have begun, until the receiver has them."""
         self._current: _Message | None = None
-        """The last of them, while it is still in its lane."""
+        """The last message of `_stream`, while it is still in its lane."""
         self._received = self._position = self._furthest = 0
-        """How much of the stream has arrived, where the next piece begins, and what has left."""
+        """Three positions in the stream: how much has arrived, where the next piece begins, and how
+        much has been sent."""
         self._marks: dict[int, tuple[int, Instant]] = {}
         """For each unanswered mark, the stream's position and when its oldest data was queued."""
         self._marked = self._rewound = 0
@@ -117,7 +120,7 @@ class Sender:
     def offer(self, lane: Hashable, data: bytes, now: Instant, *, may_repeat: bool) -> bool:
         """Return True if a message may leave at once. Otherwise it is queued, or dropped.
 
-        A copy of one that is on its way is dropped, unless it `may_repeat`.
+        A duplicate of a message that is queued or in flight is dropped, unless `may_repeat` is set.
         """
         key = None if may_repeat else (len(data), data[:ENDS_BYTES], data[-ENDS_BYTES:])
         if self._delivered:
@@ -142,11 +145,11 @@ class Sender:
         return bool(self._stream)
 
     def needs_mark(self, now: Instant) -> bool:
-        """Return whether enough has left since the last mark for another one."""
+        """Return whether enough bytes have been sent since the last mark to send another mark."""
         return self.window.sent - self._marked >= self.window.step(now)
 
     def take(self, now: Instant) -> list[Frame]:
-        """Return what may leave now."""
+        """Return the frames that the window allows to be sent now."""
         frames: list[Frame] = []
         # On a fast path, the mark behind the next message comes soon enough to serve for both.
         is_due = self.needs_mark(now) and not (self.window.is_near and self._may_send(now))
@@ -192,7 +195,7 @@ class Sender:
         return piece
 
     def _may_go(self, message: _Message) -> bool:
-        """The receiver puts one long message together at a time."""
+        """Return whether a message may be sent. Only one long message is sent at a time."""
         return self._current in (None, message) or len(message.data) <= MESSAGE_LIMIT
 
     def _leave_lane(self, name: Hashable) -> None:
@@ -233,7 +236,10 @@ class Sender:
         self.due = now + pause_ns + min(self.window.round_trip_ns, ASK_MOST_NS)
 
     def answered(self, answer: Marked, now: Instant) -> int:
-        """Take an answer. If it shows progress, return the age of the oldest message, or else 0."""
+        """Handle the answer to a mark.
+
+        Return the age of the oldest message if the answer shows progress, and otherwise 0.
+        """
         if answer.session != self._session or answer.number not in self._marks:
             return 0
         if answer.position > self._furthest:
@@ -263,7 +269,7 @@ class Sender:
         return waited_ns if is_progress else 0
 
     def _rewind(self, position: int, now: Instant) -> None:
-        """Go on from where the receiver is. After two such losses in a row, wait for the timer."""
+        """Resume from the receiver's position. After two losses in a row, wait for the timer."""
         self._losses += 1
         self._rewound = self._marked
         if position and position == self._received:
@@ -289,13 +295,13 @@ class Sender:
         self._marked = self.window.sent
 
     def path_changed(self) -> None:
-        """Measure the new path, and ask what has arrived over the old one."""
+        """Measure the new path, and ask the receiver how much has arrived over the old one."""
         self._must_ask = self.due != NEVER
         self._forget_path()
         self._forget_delivered(NEVER)
 
     def wake(self, now: Instant) -> None:
-        """Ask again, or give up."""
+        """Send another mark, or drop the whole queue after too long without progress."""
         if now - self._progress_at < GIVE_UP_NS:
             self._must_ask, self._losses = True, min(self._losses, 1)
             self._pause_ns = min(2 * self._pause_ns, ASK_MOST_NS)
@@ -309,7 +315,10 @@ class Sender:
         self._begin_session()
 
     def _release(self, message: _Message, now: Instant) -> None:
-        """A protocol's timer started when the message was queued, so it may go off too early."""
+        """Remove a delivered message. If it was slow, go on dropping its copies for a while.
+
+        The protocol's resend timer started when the message was queued, so it may fire too early.
+        """
         size, waited_ns = len(message.data), now - message.queued_at
         self._bytes -= size
         if waited_ns < NOTICED_NS or message.key is None:
@@ -333,7 +342,7 @@ class Sender:
             del self._known[message.key]
 
     def check(self) -> None:
-        """Assert that the bytes are counted rightly, and that nothing waits without a timer."""
+        """Assert that the count of queued bytes is right, and that a long message has a timer."""
         kept = [it for lane in self.lanes.values() for it in lane if it is not self._current]
         size = sum(len(message.data) for message in (*kept, *self._stream))
         assert size == self._bytes <= QUEUE_BYTES, "bulk-queue-bounded"

@@ -18,33 +18,36 @@ SHORT_BYTES = 1024
 """A message up to this size needs no room in the window, but it does not overtake its lane."""
 SESSION_BITS = 61
 SESSIONS_APART = 2**24
-"""A peer that was forgotten may still know an earlier sender's sessions."""
+"""The gap between the session numbers of two senders, because a peer that this one has forgotten
+may still know the sessions of an earlier sender."""
 PEERS_LIMIT = 4096
-"""Peers that long messages are received from, and sent to; those of further ones are dropped."""
+"""The most peers to which long messages are sent, and from which they are received. The long
+messages of further peers are dropped."""
 LANE_OF = {
     kind: name
     for kind, name in MACHINE_OF.items()
     if name not in (GOSSIP, AUCTION, PARTITIONS) and kind not in (Beat, ResultsAck)
 }
-"""The other kinds are control messages, unless they are long or have to stay in order."""
+"""The lane of each kind of message that is paced. The other kinds are control messages, unless they
+are long or have to stay in order."""
 
 
 class BulkTraffic:
-    """The data that one peer sends and receives.
+    """Paces the messages that this peer sends, and reassembles the long ones that it receives.
 
     Attributes:
         work: Containers that are all empty while there is no deadline, and nothing to `take`.
     """
 
     def __init__(self, session: int, lags: Lags, overlay: Overlay = NO_FORWARDING) -> None:
-        """Take a random `session` of `SESSION_BITS`, and the `lags` to keep up to date."""
+        """`session` is a random number of `SESSION_BITS` bits. `lags` is kept up to date."""
         self._session = session
         self._lags = lags
         self._overlay = overlay
         self._senders: dict[bytes, Sender] = {}
         self._receivers: dict[bytes, Receiver] = {}
         self._ready: dict[bytes, None] = {}
-        """The peers for which `take` may have something."""
+        """The peers for which `take` may have frames."""
         self._timed: dict[bytes, Sender] = {}
         """The senders that have a deadline."""
         self.work = (self._ready, self._timed)
@@ -56,7 +59,7 @@ class BulkTraffic:
     ) -> bool:
         """Return True if an encoded message may leave at once. Otherwise it is left to `take`.
 
-        It stays behind the messages with the same `order`, if it has one.
+        A message with an `order` stays behind the earlier messages with the same `order`.
         """
         size = len(data)
         if size <= SHORT_BYTES and not (self._timed or self._ready):
@@ -77,7 +80,7 @@ class BulkTraffic:
         return sender.offer(lane, data, now, may_repeat=order is not None or size <= SHORT_BYTES)
 
     def take(self, now: Instant) -> Iterator[tuple[bytes, Frame]]:
-        """Yield what may leave now, with the peer that it is for."""
+        """Yield the frames that may be sent now, each with the peer that it is for."""
         ready = tuple(self._ready)
         self._ready.clear()
         for peer in ready:
@@ -90,7 +93,7 @@ class BulkTraffic:
                 self._timed[peer] = sender
 
     def restart(self, peer: bytes) -> None:
-        """Go on over another link or relay."""
+        """Resume sending to a peer after its link or its relay has changed."""
         if peer in self._senders:
             self._senders[peer].path_changed()
             self._ready[peer] = None
@@ -100,7 +103,7 @@ class BulkTraffic:
     def receive(
         self, link: bytes, message: msgspec.Struct, now: Instant
     ) -> tuple[bytes | None, Marked | None]:
-        """Take a message of pacing. Return the long message that it completes, and the answer."""
+        """Handle a pacing message. Return any long message that it completes, and any answer."""
         match message:
             case Piece() | Mark() if link in self._receivers or len(self._receivers) < PEERS_LIMIT:
                 if (receiver := self._receivers.get(link)) is None:
@@ -119,20 +122,20 @@ class BulkTraffic:
     # Members and time.
 
     def forget(self, peer: bytes) -> None:
-        """Drop all that is kept for a member that is gone."""
+        """Drop the queues and the measurements for a member that is gone."""
         self._lags.forget(peer)
         for table in (self._senders, self._receivers, self._ready, self._timed):
             table.pop(peer, None)
 
     def wake(self, now: Instant) -> None:
-        """Ask the peers that have not answered."""
+        """Wake the senders whose marks have not been answered in time."""
         for peer, sender in self._timed.items():
             if sender.due <= now:
                 sender.wake(now)
                 self._ready[peer] = None
 
     def deadline(self) -> Instant | None:
-        """Return when `wake` is wanted."""
+        """Return when to call `wake`, or None if no sender has a timer."""
         return min([sender.due for sender in self._timed.values()], default=None)
 
     def check(self) -> None:

@@ -1,1 +1,1 @@
-"""What follows from a core's view of the members. These modules only read the core."""
+"""Facts that are derived from a core's view of the members. These modules only read the core."""

@@ -1,4 +1,4 @@
-"""Which peers are away and may come back. Gossip alone forgets them after half an hour."""
+"""Finds the absent peers that may come back. Gossip alone forgets them after half an hour."""
 
 from mesh.core.peer import PeerCore
 
@@ -14,7 +14,8 @@ def absentees(core: PeerCore) -> set[bytes]:
 def without_replicas(core: PeerCore, away: set[bytes]) -> set[bytes]:
     """Return those of the absent peers that have no replica, and no known right to one.
 
-    Electors count as holders while they lack a quorum, because only they may have the log's end.
+    While the electors lack a quorum, the absent ones count as having a replica, because only they
+    may have the latest entries of the log.
     """
     roll = core.log.electorate
     if roll is not None and roll.alive(away.__contains__) < roll.quorum:

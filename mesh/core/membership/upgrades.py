@@ -80,7 +80,7 @@ def upgrade_status(core: PeerCore) -> dict[str, Any]:
 
 
 def software_fields(record: MemberRecord | None) -> dict[str, Any]:
-    """Return what a member runs. All values are None if its record is not known."""
+    """Return a member's release, agents and versions. All are None if its record is unknown."""
     software = None if record is None else record.software
     return {
         "release": software and software.release,
