@@ -29,6 +29,8 @@ from mesh.external_programs.snapshots import (
 from mesh.local.blob_requests import BLOB_LIMIT, BlobRef, BlobUse
 from mesh.local.errors import Refused
 
+MARK = "[stigmesh has removed a secret here]"
+"""The placeholder that a file has instead of a secret."""
 NAMED_LIMIT = 5
 """How many paths a warning names."""
 LEAST_ROOM_BYTES = 1024 * 1024

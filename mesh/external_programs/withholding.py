@@ -7,29 +7,26 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from urllib.parse import unquote_to_bytes
 
+from mesh.agent.masking.credential_guessing import credentials_in
 from mesh.agent.masking.redaction import VALUE_LEAST, redactor
 from mesh.agent.vault import PREFIX
+from mesh.external_programs.changes import MARK
 from mesh.external_programs.checkouts import Checkout
 from mesh.external_programs.git import Check, GitFailed, TooLarge, git
 from mesh.local.blob_requests import BLOB_LIMIT
 
-MARK = "[stigmesh has removed a secret here]"
-COPIED_LEAST = 16
-"""A shorter value in a copied file is too likely to be an ordinary setting."""
 COPIED_BYTES = 1024 * 1024
 """A larger copied file is no file of settings."""
 _ASSIGNMENT = re.compile(
-    rb"""^[ \t]*(?:export[ \t]+)?[A-Za-z_][\w.-]*[ \t]*=[ \t]*"""
+    rb"""^[ \t]*(?:export[ \t]+)?([A-Za-z_][\w.-]*)[ \t]*=[ \t]*"""
     rb"""(?:"([^"]*)"|'([^']*)'|(.*?)(?:[ \t]+\#.*)?[ \t\r]*$)""",
     re.MULTILINE,
 )
-_PASSWORD = re.compile(rb"://[^/:@\s]*:([^/@\s]{12,})@")
 
 
 class Secrets:
-    """The mesh's secrets on this machine, and the values in the files that a checkout was given.
+    """The mesh's secrets on this machine, and those in the files that a checkout was given.
 
     Args:
         top: The top of the user's checkout.
@@ -110,10 +107,6 @@ def _files(top: Path, copied: Sequence[str]) -> Iterator[Path]:
 
 
 def _in(file: Path) -> Iterator[bytes]:
-    """Yield a file's long values. Each long line of one counts, as does a URL's password."""
-    for found in _ASSIGNMENT.findall(file.read_bytes()):
-        for value in b"".join(found).splitlines():
-            if len(value) >= COPIED_LEAST and not value.startswith(b"-----"):
-                yield value
-            for password in _PASSWORD.findall(value):
-                yield from (password, unquote_to_bytes(password))
+    """Yield the secrets in a file's lines ``NAME=value``."""
+    for name, *spellings in _ASSIGNMENT.findall(file.read_bytes()):
+        yield from map(os.fsencode, credentials_in(name.decode(), os.fsdecode(b"".join(spellings))))

@@ -1,11 +1,14 @@
 """The checks of a change that only read it, and so may come before it is trusted."""
 
+import contextlib
 import re
+from collections import Counter
 
 from mesh.crew.records import Checked
 from mesh.crew.repository import Repository
 from mesh.crew.settings import TEST_RUNNERS, TESTS, Settings
-from mesh.external_programs.changes import listed
+from mesh.external_programs.changes import MARK, listed
+from mesh.external_programs.git import GitFailed, shown
 
 LARGE_BYTES = 1_000_000
 _KEY_START = "-----BEGIN [A-Z0-9 ]*PRIVATE KEY"
@@ -30,6 +33,33 @@ def inspect(repository: Repository, settings: Settings, base: str, tree: str) ->
     concerns = [f"{what}: {listed(names)}" for what, names in found.items() if names]
     is_due = _alters_tests(repository, settings, base, tree)
     return Checked(settings.checks_digest, concerns, "due" if is_due else "")
+
+
+def with_placeholders(repository: Repository, base: str, tree: str) -> list[str]:
+    """Return the files to which a change adds the `MARK` of a removed secret.
+
+    A line that the base has may stay, move or go.
+    """
+    words = ("diff-tree", "-r", "--no-renames", "--name-only", "-z", "--no-textconv")
+    asked = repository.git(*words, base, tree)
+    rows = repository.git("check-attr", "--stdin", "-z", "filter", stdin=asked).split("\0")
+    # Git's own search sees only what a filter has made of a file, such as its LFS pointer.
+    filters = zip(rows[::3], rows[2::3], strict=False)
+    filtered = [path for path, name in filters if name not in ("unspecified", "unset")]
+    paths = [*repository.git(*words, f"-S{MARK}", base, tree).split("\0")[:-1], *filtered]
+
+    def marked(revision: str, path: str) -> Counter[str]:
+        text = ""
+        with contextlib.suppress(GitFailed):  # Only one of the two may have the file.
+            kind = "--filters" if path in filtered else "blob"
+            text = repository.git("cat-file", kind, f"{revision}:{path}")
+        return Counter(it for it in text.split("\n") if MARK in it)
+
+    if not any((new := {path: marked(tree, path) for path in paths}).values()):
+        return []
+    old = {path: marked(base, path) for path in new}
+    added = sum(new.values(), Counter[str]()) - sum(old.values(), Counter[str]())
+    return [shown(path) for path, lines in new.items() if (lines - old[path]) & added]
 
 
 def _alters_tests(repository: Repository, settings: Settings, base: str, tree: str) -> bool:

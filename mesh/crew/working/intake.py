@@ -4,7 +4,6 @@ The result may come from a lent machine. Its patch is applied to git's objects o
 and reviewers then read is the difference that git finds, and not the text that was sent.
 """
 
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,6 +12,7 @@ import msgspec
 from mesh import BlobRef
 from mesh.crew.commits import TRAILERS_LIMIT
 from mesh.crew.host import Host
+from mesh.crew.landing.inspection import with_placeholders
 from mesh.crew.records import BASE, Change, Report, Returned, Snapshot, clipped, named
 from mesh.crew.repository import ID
 from mesh.crew.settings import NAME, RETRIES_LIMIT
@@ -21,7 +21,6 @@ from mesh.crew.working.attempts import SUMMARY_BYTES, WORDS_BYTES, Assignment
 from mesh.crew.working.prompts import answer_in
 from mesh.external_programs.changes import tree_of_change
 from mesh.external_programs.git import NoPatch
-from mesh.external_programs.withholding import MARK
 
 CONTENTS_LIMIT = 100
 """How many LFS files a change may have. Their references have to fit into the item's progress."""
@@ -78,7 +77,7 @@ def take_work(
         snapshot_of(host, assignment.item, bases, tree, contents), tree, returned.agent, machine,
         summary, task, len(changed), named(ranked), [*work.warnings],
     )  # fmt: skip
-    leaks = repository.with_lines(base, tree, re.escape(MARK).replace("\\ ", " "))
+    leaks = with_placeholders(repository, base, tree)
     marked = repository.with_markers(bases[-1], tree)  # Their merge may have some itself.
     has_edited = returned.patch is not None
     return work._replace(change=change, has_edited=has_edited, marked=marked, leaks=leaks)

@@ -4,15 +4,16 @@ import pytest
 
 from mesh.crew.errors import CrewError
 from mesh.crew.landing.checks import Checks, Line, PutBack
-from mesh.crew.landing.inspection import inspect
+from mesh.crew.landing.inspection import inspect, with_placeholders
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
 from mesh.crew.slots import slot
 from mesh.crew.working.hooks import Hooks, try_hooks
 from mesh.external_programs import changes, withholding
+from mesh.external_programs.changes import MARK
 from mesh.external_programs.git import unchecked
 from mesh.external_programs.sandbox.access import Access
-from mesh.external_programs.withholding import MARK, Secrets, drop_oversized
+from mesh.external_programs.withholding import Secrets, drop_oversized
 from tests.support.processes.sandboxes import needs_sandbox
 
 KEY = "-----BEGIN EC " + f"PRIVATE KEY-----\n{'made+up' * 9}\n"
@@ -112,8 +113,9 @@ def test_an_item_test_that_reads_all_ids_runs_once(shop):
 
 
 def test_a_copied_secret_is_masked_unless_the_branch_has_it(shop):
-    shop.commit("Example", {".gitignore": ".env", "example": "http://localhost:8000"})
-    text = "export KEY='made-up-0123456789abcdef' # Ours\nURL=http://localhost:8000\nMODE=test\n"
+    shop.commit("Example", {".gitignore": ".env", "example": "only-an-example-token"})
+    text = "export KEY='made-up-0123456789abcdef' # Ours\nURL=http://localhost:3000\nMODE=test\n"
+    text += "TOKEN=only-an-example-token\n"
     shop.write({".env": text})
     with clone_of(shop, copy=[".env"]) as clone:
         clone.notes["copied"] = [".env"]
@@ -134,6 +136,19 @@ def test_the_password_of_a_copied_url_is_masked(shop):
         clone.notes["copied"] = [".env"]
         masked = Secrets(shop.top, clone).masked(b"connect('app', 'made+up-0123456')")
         assert masked.decode() == f"connect('app', '{MARK}')"
+
+
+def test_only_a_placeholder_that_the_base_lacks_counts(shop):
+    shop.git("config", "filter.hide.clean", "tr a-z n-za-m")
+    shop.git("config", "filter.hide.smudge", "tr a-z n-za-m")
+    old = {"gone": f"a {MARK}\n", "stays": f"b {MARK}\n", "moves": f"c {MARK}\n"}
+    base = shop.commit("Old", old | {".gitattributes": "hidden filter=hide\n"})
+    shop.git("mv", "moves", "moved")
+    harmless = shop.commit("Harmless", {"gone": "a\n", "stays": f"b {MARK}\nmore\n"})
+    leaking = shop.commit("New", {"text": MARK, "binary": f"\0{MARK}", "hidden": MARK})
+
+    assert with_placeholders(Repository(shop.top), base, harmless) == []
+    assert with_placeholders(Repository(shop.top), base, leaking) == ["binary", "text", "hidden"]
 
 
 def test_only_the_file_that_is_too_large_is_dropped(shop, monkeypatch):
