@@ -78,7 +78,7 @@ def test_the_changelog_names_each_break_once() -> None:
 
 
 def test_no_file_carries_a_conflict_or_stray_carriage_returns() -> None:
-    assert found([r"^<{7} ", r"^>{7} ", r"\r$"]) == []
+    assert found([r"^<{7} ", r"^>{7} ", r"\r$", "\N{RETURN SYMBOL}"]) == []
 
 
 @pytest.mark.parametrize(
