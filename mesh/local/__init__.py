@@ -1,4 +1,4 @@
-"""The local protocol: what clients and workers speak with their peer.
+"""The local protocol, which clients and workers use to talk to their peer.
 
 See docs/reference/local-protocol.md.
 """
@@ -26,11 +26,12 @@ _HOMES = {
     "Chain": "mesh.local.generated.chain",
     "Tokens": "mesh.local.generated.tokens",
 }
-"""What most clients never use; by these names, hints can say it before it is loaded."""
+"""The module of each name that is imported lazily. Most clients never use these names, but type
+hints can refer to them before they are loaded."""
 
 
 def __getattr__(name: str) -> Any:
-    """Loads a name from its home."""
+    """Import a name from its module on first use."""
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = getattr(import_module(_HOMES[name]), name)

@@ -1,4 +1,4 @@
-"""Amounts and rates: as people write them, and as they travel."""
+"""Parses budgets and rates as users write them, and converts them to the form that is sent."""
 
 import math
 import re
@@ -21,10 +21,10 @@ _RATE = (
 
 
 def amounts_of(given: Mapping[str, Any], absent: int = 0) -> tuple[int, ...]:
-    """A whole number for each of `UNITS`, rounded up.
+    """Convert amounts, given by unit, to a whole number for each of `UNITS`, rounded up.
 
     Raises:
-        TypeError: a value is no number.
+        TypeError: a value is not a number.
         ValueError: there is no such unit, or a number is out of range.
     """
     found = dict.fromkeys(UNITS, absent)
@@ -44,7 +44,7 @@ def amounts_of(given: Mapping[str, Any], absent: int = 0) -> tuple[int, ...]:
 
 
 def by_unit(amounts: Sequence[int]) -> dict[str, Any]:
-    """Amounts as people read them; of limits, those that there are."""
+    """Return amounts by unit name, in units such as dollars. Unlimited units are left out."""
     return {
         unit: amount if parts == 1 else amount / parts
         for (unit, parts), amount in zip(UNITS.items(), amounts, strict=True)
@@ -53,10 +53,10 @@ def by_unit(amounts: Sequence[int]) -> dict[str, Any]:
 
 
 def budget_of(given: Mapping[str, Any]) -> tuple[tuple[int, ...], bool]:
-    """The limits of a budget, and whether people are asked at its end.
+    """Return a budget's limits, and whether a person is asked when the budget runs out.
 
     Raises:
-        TypeError, ValueError: it is none.
+        TypeError, ValueError: The budget is not valid.
     """
     example = 'such as {"tokens": 20_000, "usd": 1.5}'
     if not isinstance(given, Mapping):
@@ -71,7 +71,7 @@ def budget_of(given: Mapping[str, Any]) -> tuple[tuple[int, ...], bool]:
 
 
 class Rate(NamedTuple):
-    """At most so many ``requests`` or ``tokens`` in any window."""
+    """A rate limit: at most `most` ``requests`` or ``tokens`` in any window of `window_ms`."""
 
     most: int
     unit: str
@@ -79,10 +79,10 @@ class Rate(NamedTuple):
 
 
 def rate_of(text: str) -> Rate:
-    """Reads ``60/min``, ``90000 tokens/min``, ``5/10s``.
+    """Parse a rate such as ``60/min``, ``90000 tokens/min`` or ``5/10s``.
 
     Raises:
-        ValueError: it is no rate.
+        ValueError: The text is not a valid rate.
     """
     found = re.fullmatch(_RATE, str(text).strip().lower())
     if found is not None:

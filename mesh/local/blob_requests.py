@@ -23,17 +23,17 @@ class IdleTimeout(float):
 
 
 PIECE = 1024 * 1024
-"""Bytes put and read at once."""
+"""The most bytes that one request uploads or downloads."""
 WAIT_S = 5.0
 """How long a peer is asked to wait for a blob, before it is asked again."""
 PATIENCE_S = IdleTimeout(60.0)
 BLOB_LIMIT = 64 * 1024 * 1024
-"""Bytes in one blob."""
+"""The most bytes in one blob."""
 AGAIN = ("UnknownBlob", "Damaged")
 """Refusals of a read after which the blob is fetched once more."""
 FETCHES_LIMIT = 4
 LOST_PUT = ("UnknownUpload", "WrongOffset", "OutcomeUnknown")
-"""Refusals of a piece after which all of it is put once more, perhaps at another peer."""
+"""Refusals of a piece after which the whole blob is uploaded again, perhaps to another peer."""
 PUTS_LIMIT = 3
 
 Steps = Generator[BoardAsked, Any, Any]
@@ -92,10 +92,10 @@ class BlobUse(msgspec.Struct, frozen=True):
 
 
 def ref_of(given: RefLike) -> BlobRef:
-    """A reference, however it was given.
+    """Return the `BlobRef` for a reference, a dict of its fields, or a blob's name.
 
     Raises:
-        TypeError: it is none.
+        TypeError: The argument is none of these.
     """
     if isinstance(given, str):
         return BlobRef(given)
@@ -106,7 +106,7 @@ def ref_of(given: RefLike) -> BlobRef:
 
 
 def put_steps(content: Content, min_copies: int = 1) -> Steps:
-    """Puts bytes, or the file at a path; ends with the reference.
+    """Yield the requests that upload bytes or a file, and return the blob's reference.
 
     Raises:
         Refused: TooLarge, before anything is sent where the size is known. TooFewCopies.
@@ -168,11 +168,11 @@ def _read(file: BinaryIO) -> Iterator[bytes]:
 def get_steps(
     given: RefLike, write: Callable[[bytes], object], wait: Duration, progress: Progress | None
 ) -> Steps:
-    """Has the peer fetch a blob, and hands its bytes to `write` in order; ends with their number.
+    """Yield the requests that download a blob to `write`, in order, and return its size.
 
     Raises:
-        Refused: NoHolder, QuotaExceeded, DiskFault: it cannot be had.
-        TimeoutError: not within `wait` seconds.
+        Refused: NoHolder, QuotaExceeded, DiskFault: the blob cannot be fetched.
+        TimeoutError: The blob did not arrive within `wait` seconds.
     """
     ref = ref_of(given)
     wait = wait if isinstance(wait, IdleTimeout) else seconds_of(wait, "wait")
@@ -220,12 +220,12 @@ def _reading(blob: str, offset: int) -> BoardAsked:
 
 
 def ls_asked() -> BoardAsked:
-    """What the peer holds."""
+    """Return the request that lists the blobs that the peer stores."""
     return BoardAsked("blob.ls", {}, lambda answer: msgspec.convert(answer, BlobUse))
 
 
 def rm_asked(given: RefLike) -> BoardAsked:
-    """Removes a blob from the peer's disk; False where something else needs it there."""
+    """Return the request to remove a blob, which gives False if the peer still needs it."""
     arguments = {"blob": ref_of(given).blob}
     return BoardAsked("blob.rm", arguments, lambda answer: bool(answer["removed"]), False)
 

@@ -1,8 +1,8 @@
 """Keeps a copy of an embedded mesh's folder from continuing the same runs as its original.
 
 The folder notes the path at which it was last used. It is a copy if that path is another folder,
-which still holds the same mesh. So a folder that was moved, restored, or mounted elsewhere is not
-one. A copy on another machine cannot be told from those.
+which still holds the same mesh. So a folder that was moved, restored, or mounted elsewhere is not a
+copy. A copy on another machine cannot be told apart from such folders.
 """
 
 import contextlib
@@ -32,7 +32,7 @@ def refuse_copy(folder: Path) -> None:
 
 
 def note_path(folder: Path) -> None:
-    """Record where a folder is used. A full disk must not keep its mesh from starting."""
+    """Record a folder's present path. Errors are ignored, so a full disk stops no start."""
     note, path = folder / LAST_PATH, os.fsencode(folder)
     with contextlib.suppress(OSError):
         if not (note.exists() and note.read_bytes() == path):

@@ -18,31 +18,35 @@ from mesh.local.options import SkillLike, milliseconds, skill_named
 from mesh.local.parsing.durations import Duration, checked_seconds
 
 _COMPARED = msgspec.structs.replace(SHARED, keeps_types=False)
-"""For options, which are compared with the plain form that a certificate has."""
+"""The style in which options are encoded. They are compared with a certificate's plain values."""
 CLOSE_S = 60.0
-"""How long voters may take where nothing else is said."""
+"""How long voters may take by default."""
 AFTERWARDS_S = 30.0
-"""How much longer than a ballot's own deadline a client waits for word of it."""
+"""How much longer than a ballot's own deadline a client waits for its outcome."""
 QUEUE_S = 24 * 3600.0
 """How long a vote without a deadline may wait for its turn."""
 LACKS_PROVIDER, LACKS_ANSWERS = "provider", "answers"
 """The values of ``lacks`` in a peer's answer, if the silent voters could have certified it."""
 NOTES = "notes"
-"""The key of a peer's answer for what its own voter was warned of, which casts no doubt on it."""
+"""The key in a peer's answer for the warnings that its own voter has received. They cast no doubt
+on the decision."""
 SHARED_SOURCES = "shared"
-"""The key of a peer's answer for the sources whose sharing alone has kept it from certifying."""
+"""The key in a peer's answer for the shared sources that alone kept the vote from being
+certified."""
 SHARED_SOURCE, NO_WINNER = "SharedSource", "NoWinner"
-"""The kinds of the errors for such a vote, and for reading a choice that nothing has won."""
+"""The kinds of error for a vote that only shared sources kept from being certified, and for reading
+the `choice` of a vote without a winner."""
 WON = ("certified", "answered")
 """The statuses of the decisions that have a choice."""
 PRINCIPAL_PREFIX, UNKNOWN_PARTIES = "principal:", "unknown parties"
-"""How a decision names the sources that are no peers."""
+"""How a decision names the sources that are not peers."""
 _ADDED = {
     **dict.fromkeys(("choice", "invalid", "unanswered", "warning"), Rule.DECISION_CHOICE),
     **dict.fromkeys(("independent", "sources", "relies_on"), Rule.DECISION_SOURCES),
     "why": Rule.DECISION_WHY,
 }
-"""The rule by which a workflow's decisions are encoded with each later field."""
+"""For each field that was added to `Decision` later, the replay rule under which a workflow's
+decisions include it."""
 
 
 class Choices(TypedDict, total=False):
@@ -97,8 +101,8 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     def whole(self) -> Any:
         """In a vote with ``on=``, the whole result as the voter gave it. Otherwise `answer`.
 
-        The longest fields of a result of more than 4 KiB are shortened, and end with their size.
-        It is None if the certificate lacks the result, or if that belies the vote.
+        The longest fields of a result of more than 4 KiB are shortened, and end with their size. It
+        is None if the certificate lacks the result, or if the result contradicts the vote.
         """
         return self.answer if self._whole is UNSET else self._whole
 
@@ -299,10 +303,10 @@ def read_decision(answer: Any, warn: Callable[[str], None] = mesh_warnings.warn)
 
 
 def unless_shared(answer: dict[str, Any]) -> dict[str, Any]:
-    """Return a peer's answer to a vote whose caller has not stated ``independent``.
+    """Return a peer's answer unchanged, for a vote whose caller did not set ``independent``.
 
     Raises:
-        Refused: Only the sources that its voters share have kept it from being certified.
+        Refused: The vote is uncertified only because its voters share sources.
     """
     if SHARED_SOURCES in answer:
         raise Refused(SHARED_SOURCE, shared_text(answer))
@@ -341,7 +345,7 @@ def _roughly(value: Any) -> object:
 
 
 def in_form_of(decision: Decision, mesh_version: int) -> Decision:
-    """Return a decision with all its attributes, which is encoded and printed as in a version.
+    """Return a decision that is encoded and printed as in a mesh version, with all attributes.
 
     A run that began in that version may have passed it to a step, whose fingerprint must stay the
     same.
@@ -364,7 +368,7 @@ def _unnamed(votes: Iterable[Vote]) -> list[Vote]:
 
 
 def with_caseless_ids(ballot: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the argument by which a run from before `Rule.CASED_IDS` compares as it began to."""
+    """Return the ``compare`` argument that a run from before `Rule.CASED_IDS` began with."""
     is_text = ballot["compare"] in ("", "text") and ballot["rule"] != "median"
     return {"compare": "text-2"} if is_text else {}
 
@@ -377,9 +381,9 @@ def timing(
     *,
     needs_all: bool,
 ) -> tuple[dict[str, Any], float]:
-    """Return what lets a vote queue, close early and follow a rollback, and the seconds to wait.
+    """Return a vote's arguments for queueing, early closing and rollbacks, and the time to wait.
 
-    These arguments are no part of a step's fingerprint, which has ``independent`` only if true.
+    These arguments are not part of a step's fingerprint, which has ``independent`` only if true.
     """
     total_ms = ballot["deadline_ms"] + (0 if deadline else milliseconds(QUEUE_S))
     arguments = {
@@ -410,8 +414,8 @@ def wanted(
     """Return the arguments of the request ``decide``.
 
     Raises:
-        TypeError: neither a skill's name nor a decorated function, or `on` is no text.
-        ValueError: a number of voters or a duration out of range, or `on` is empty.
+        TypeError: `skill` is neither a name nor a decorated function, or `on` is not a string.
+        ValueError: The number of voters or a duration is out of range, or `on` is empty.
     """
     if on == "" or type(on) not in (str, NoneType):
         error = ValueError if on == "" else TypeError

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 CATCHING_UP = "CatchingUp"
-"""The kind with which a peer asks for a blackboard request again. Clients do so by themselves."""
+"""The kind of refusal that tells a client to repeat a blackboard request. Clients do so by
+themselves."""
 
 
 class MeshError(Exception):
@@ -52,7 +53,7 @@ NOBODY_ANSWERS = (
     "`mesh resume PEER` resumes a paused one. If `mesh serve` runs the peer, start that, or try "
     "again when it has restarted"
 )
-"""What to try where no peer answers."""
+"""The advice in an error that says that no peer answers."""
 AFTER_REVOCATION = (
     "a revoked peer cannot be started again: use another peer's folder, or run `mesh invite` on an "
     "issuer's host, then `mesh join` into a new folder"
@@ -70,7 +71,7 @@ def too_old(peer: str) -> str:
 
 
 def why_not(error: Exception) -> str:
-    """What keeps somebody from a peer's socket, in a few words."""
+    """Return a few words on why connecting to a peer's socket has failed."""
     if isinstance(error, FileNotFoundError | ConnectionRefusedError):
         return NOT_RUNNING
     if isinstance(error, TimeoutError):
@@ -79,10 +80,10 @@ def why_not(error: Exception) -> str:
 
 
 def nobody_answers(problems: Iterable[tuple[str, str]]) -> str:
-    """That no peer answers, why, and what to try; peers with one trouble are told together.
+    """Return the error text for when no peer answers, with the peers grouped by their problem.
 
     Args:
-        problems: a peer's name or socket, and what is wrong with it.
+        problems: Pairs of a peer's name or socket and the reason why it did not answer.
     """
     by_reason: dict[str, list[str]] = {}
     for peer, reason in sorted(problems):
@@ -101,7 +102,8 @@ class ConnectionLost(MeshError):
 
 
 OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
-"""Kinds of refusals that never rule out an effect. The last two end a handler's open requests."""
+"""The kinds of refusal after which the request may have taken effect. The last two end a handler's
+open requests."""
 
 
 class Refused(MeshError):
@@ -235,11 +237,12 @@ class BatchRefused(Refused):
 
 
 UNREACHABLE = "Unreachable"
-"""How a peer answers a message or an answer that it may have passed on, but nobody confirmed."""
+"""The kind of refusal for a message or an answer that the peer may have forwarded, but that nobody
+has confirmed."""
 
 
 def may_have_arrived(refused: Refused, *, was_unconfirmed: bool) -> bool:
-    """Whether a message may be delivered, after this refusal of the newest try to send it.
+    """Return whether a message may have been delivered, although its last try was refused.
 
     Only a leader that has looked for the message's key rules out an unconfirmed earlier try.
     """
@@ -249,7 +252,7 @@ def may_have_arrived(refused: Refused, *, was_unconfirmed: bool) -> bool:
 
 
 def with_unknown_outcome(refused: Refused, message: str = "") -> Refused:
-    """The same refusal, marked as one after which the request may have had its effect."""
+    """Return a copy of a refusal, marked to say that the request may have taken effect."""
     text = message or refused.message
     marked = refusal_of(refused.kind, text, refused.index, refused.retry_after)
     marked.outcome_unknown = True
@@ -286,7 +289,7 @@ class PeerLeft(OSError):
 
 
 def counted(count: int, what: str) -> str:
-    """``1 attempt``, ``2 attempts``."""
+    """Return a count with its noun in the singular or plural: ``1 attempt``, ``2 attempts``."""
     return f"{count} {what}" if count == 1 else f"{count} {what}s"
 
 

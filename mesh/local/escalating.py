@@ -13,11 +13,11 @@ from mesh.local.options import hold_seconds, timeout_ms
 from mesh.local.parsing.durations import Duration
 
 ANSWERED = "answered"
-"""The status of a decision that people made in the end."""
+"""The status of a decision that a person made after the vote was escalated."""
 NO_END = ("NoDecision", "NoQuorum")
-"""Refusals of ballots that came to no end: as good as undecided."""
+"""The kinds of refusal for a vote that did not finish. Such a vote is treated as undecided."""
 OPTIONS_LIMIT = 16
-"""Answers that people are given to choose from; with more they write their own."""
+"""The most options that a question offers. With more, people type their answer."""
 _KINDS = {bool: "boolean", int: "number", float: "number", str: "string"}
 
 
@@ -59,7 +59,7 @@ class Escalate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Put(msgspec.Struct, frozen=True):
-    """What people are asked."""
+    """The question that is put to people when a vote is escalated."""
 
     text: str
     options: tuple[str, ...]
@@ -68,10 +68,10 @@ class Put(msgspec.Struct, frozen=True):
 
 
 def escalation_of(given: "bool | Escalate | None") -> Escalate | None:
-    """What `escalate=` says; None where people are not asked.
+    """Return the `Escalate` for the argument `escalate=`, or None if people are never asked.
 
     Raises:
-        TypeError, ValueError: it says something else.
+        TypeError, ValueError: The argument is not valid.
     """
     if given is None or given is False:
         return None
@@ -84,12 +84,12 @@ def escalation_of(given: "bool | Escalate | None") -> Escalate | None:
 
 
 def needs_all(escalate: Escalate | None) -> bool:
-    """Whether any one voter could make the difference between asking people and not."""
+    """Return whether all votes are needed, because any one of them could cause an escalation."""
     return escalate is not None and (escalate.disagreeing or escalate.below > 0)
 
 
 def task_of(put: Put, escalate: Escalate) -> dict[str, Any]:
-    """The inputs of a task that only people answer: what a client asks them by."""
+    """Return the inputs of the task with which a client asks people an escalated question."""
     return {
         "text": put.text,
         "options": list(put.options),
@@ -101,7 +101,7 @@ def task_of(put: Put, escalate: Escalate) -> dict[str, Any]:
 
 
 def why_put(decision: Decision, escalate: Escalate, *, takes_leaning: bool = False) -> str:
-    """Why people are to be asked after a ballot; "" where its outcome stands.
+    """Return the reason to escalate a vote to people, or "" if its outcome stands.
 
     A run from before `Rule.WINNERS` passes `takes_leaning`.
     """
@@ -121,13 +121,13 @@ def why_put(decision: Decision, escalate: Escalate, *, takes_leaning: bool = Fal
 
 
 def put(ballot: Mapping[str, Any], votes: Iterable[Vote], why: str, asked: str) -> Put:
-    """What people are asked after a ballot.
+    """Build the question that people are asked about a vote.
 
     Args:
         ballot: the arguments of the verb ``decide``.
-        votes: what was said.
-        why: people are asked.
-        asked: the question, where the caller words it.
+        votes: the votes that were cast.
+        why: the reason for asking people.
+        asked: the caller's wording of the question, or "" for the default.
     """
     name = ballot["skill"]
     said = [{"peer": vote.peer, "answer": vote.answer, "confidence": vote.confidence}
@@ -152,16 +152,16 @@ def put_after(
     *,
     takes_leaning: bool = False,
 ) -> Put | None:
-    """What people are asked after a ballot; None where its outcome stands.
+    """Return the question for people after a vote, or None if its outcome stands.
 
     Args:
         ballot: the arguments of the verb ``decide``.
-        held: what came of it.
+        held: the vote's decision, or its refusal.
         escalate: when people are asked; None for never.
         takes_leaning: as for `why_put`.
 
     Raises:
-        Refused: the ballot could not be held, or came to no end and nobody is asked.
+        Refused: the vote could not be held, or it did not finish and is not escalated.
     """
     if isinstance(held, Refused):
         why = "" if escalate is None else undecided(held)
@@ -182,19 +182,19 @@ def put_after(
 
 
 def _schema_of(answers: Iterable[Any]) -> dict[str, Any]:
-    """Of an answer like those that were given, as far as these are of one kind."""
+    """Return a schema for the type of the answers, or an empty one if their types differ."""
     kinds = {_KINDS.get(type(answer), "") for answer in answers}
     (kind,) = kinds if len(kinds) == 1 else ("",)
     return {"type": kind} if kind else {}
 
 
 def undecided(refused: Refused) -> str:
-    """Why people are asked where a ballot came to no end; "" where that is no reason."""
+    """Return the reason to escalate a vote that did not finish, or "" for any other refusal."""
     return f"the ballot came to no end: {refused.message}" if refused.kind in NO_END else ""
 
 
 def settled(held: Decision | Refused, answer: Any) -> Decision:
-    """A decision as people made it in the end; what the voters said stays in it."""
+    """Return the decision with a person's answer as its outcome. The votes stay in it."""
     if isinstance(held, Refused):
         return Decision(outcome=answer, status=ANSWERED, margin=0, needed=0, votes=[])
     return msgspec.structs.replace(

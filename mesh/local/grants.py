@@ -13,7 +13,7 @@ from mesh.local.amounts import REQUESTS, budget_of, by_unit, rate_of
 ANY = "*"
 TOKEN_PREFIX = "mesh_token_"  # noqa: S105
 TOKEN_LIMIT = 4096
-"""The characters of a token, which has to fit into an HTTP header."""
+"""The most characters in a token, which has to fit into an HTTP header."""
 NAME_LIMIT, PATTERN_LIMIT = 128, 512
 DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
 WORKERS_LIFETIME = "365d"
@@ -21,9 +21,10 @@ BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
 LATER_FIELDS = ("locks", "votes", "parts", "sends")
 """The fields that a `Welcome` carries apart from the grant, as its `rights`."""
 OWN_QUESTIONS = "mesh.own-questions"
-"""The role by which a grant holds `Grant.answers`. Stored tokens have it."""
+"""The role that represents the right `Grant.answers`. Stored tokens contain this name."""
 OWN_STEPS = "mesh.own-steps"
-"""The same for `Grant.steps`. As a role, it leaves a token valid at peers of the last release."""
+"""The role that represents the right `Grant.steps`. Because it is a role and not a new field, the
+token stays valid at peers of the last release."""
 RIGHT_ROLES = (OWN_QUESTIONS, OWN_STEPS)
 NAME_THE_SKILLS = (
     "a token that is not read-only must name the skills that it may call, with '*' for all and '' "
@@ -139,22 +140,25 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def answers(self) -> bool:
-        """Whether it may answer its own runs' questions that name one of its roles or none."""
+        """Whether the token may answer the questions of its own runs.
+
+        That covers the questions that name one of its roles, or no role.
+        """
         return OWN_QUESTIONS in self.roles
 
     @property
     def steps(self) -> bool:
-        """Whether it may look inside its principal's runs. `all_runs` allows that too."""
+        """Whether the token may look inside its principal's runs. `all_runs` allows that too."""
         return OWN_STEPS in self.roles
 
     @property
     def named_roles(self) -> tuple[str, ...]:
-        """Internal. Its roles without those that stand for rights, such as `answers`."""
+        """Internal. The token's roles, without those that stand for rights such as `answers`."""
         return tuple(role for role in self.roles if role not in RIGHT_ROLES)
 
     @property
     def names_no_action(self) -> bool:
-        """Internal. Whether it names nothing with which it could change anything."""
+        """Internal. Whether the token grants no right that could change anything."""
         roles = set(self.roles) - {OWN_STEPS}
         named = (self.skills, self.topics, roles, self.board_write, self.locks, self.votes)
         return not (any(named) or self.sends or self.all_runs or self.restricted)
@@ -250,7 +254,7 @@ def restricted_grant(
     """Returns the grant of a restricted worker token. `lists` are fields of `Grant`.
 
     Raises:
-        ValueError: It is not valid.
+        ValueError: The grant is not valid.
     """
     if principal == "":
         raise ValueError("a token's principal must not be empty")
@@ -305,5 +309,5 @@ def _matches_halves(patterns: Sequence[str], first: str, second: str) -> bool:
 
 
 def matches(pattern: str, name: str) -> bool:
-    """Returns whether a name is the pattern, or begins with what comes before its ``*``."""
+    """Returns whether a name equals the pattern, or starts with the prefix before its ``*``."""
     return name.startswith(pattern[:-1]) if pattern.endswith(ANY) else name == pattern

@@ -1,4 +1,4 @@
-"""Lets a server outlast its terminal, and whatever reads its log."""
+"""Keeps a server running after its terminal has closed, or the reader of its log has gone."""
 
 import contextlib
 import io
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class _LossyFile(io.FileIO):
-    """Drops what it cannot write. It keeps trying, because a named pipe's reader may return."""
+    """A file that drops data if a write fails. It keeps trying, as a pipe's reader may return."""
 
     def write(self, data: Any) -> int:
         with contextlib.suppress(OSError):

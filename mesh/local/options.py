@@ -32,7 +32,7 @@ NUMBER_LIMIT = 1_000_000_000
 MILLION = 1_000_000
 GROWTH_MOST = 1000
 GROWN_MOST = 100
-"""How often a wait grows."""
+"""The most times that a backoff's wait is multiplied by its growth."""
 
 
 class Changes(TypedDict, total=False):
@@ -440,7 +440,7 @@ def checked_count(name: str, count: int) -> int:
     """Checks an option that counts something, and returns it.
 
     Raises:
-        TypeError, ValueError: it is no whole number from 1 on.
+        TypeError, ValueError: It is not a positive integer.
     """
     if not 0 < typed(name, count, int) <= NUMBER_LIMIT:
         raise ValueError(f"{name}={count}: expected a number from 1 to {NUMBER_LIMIT}")
@@ -451,7 +451,7 @@ def typed(name: str, value: Any, kind: type[T]) -> T:
     """Converts an option to the type that is sent, because a peer hangs up on other types.
 
     Raises:
-        TypeError, ValueError: it stands for nothing of that type.
+        TypeError, ValueError: The value cannot be converted to that type.
     """
     plain: Any = value
     if name == "version" and type(value) is int:
@@ -485,7 +485,7 @@ def backoff_of(given: Backoff | Duration) -> Backoff:
     """Returns a backoff that can be sent. A duration stands for waits of equal length.
 
     Raises:
-        TypeError: it is neither.
+        TypeError: The value is neither a `Backoff` nor a duration.
         ValueError: a number in it is out of range.
     """
     if not isinstance(given, Backoff):
@@ -523,8 +523,8 @@ def labels(given: str | Iterable[str]) -> tuple[str, ...]:
     """Returns labels sorted and without duplicates. A text is one label.
 
     Raises:
-        TypeError: one is no text.
-        ValueError: one is empty, too long, or holds blanks or commas.
+        TypeError: A label is not a string.
+        ValueError: A label is empty, too long, or holds blanks or commas.
     """
     each_once = {given} if isinstance(given, str) else {*given}
     found = sorted(typed("label", label, str) for label in each_once)
@@ -578,7 +578,7 @@ def remaining_ms(deadline: float | None, clock: Callable[[], float] = time.monot
 
 
 ReadValue = Callable[[Any], Any]
-"""From a plain value to what a handler's return annotation says."""
+"""A function that converts a plain value to the type in a handler's return annotation."""
 
 SkillLike = str | Callable[..., Any]
 """A skill's name, perhaps as ``name@version``, or the decorated function itself."""
@@ -600,21 +600,22 @@ def skill_named(skill: SkillLike) -> tuple[str, str]:
 
 
 embedded_scripts: dict[str, list[int]] = {}
-"""By the name of each skill that this process has embedded, the marks of its script."""
+"""The `Register.script` numbers of each skill that this process has embedded, by the skill's
+name."""
 
 
 def script_of(skill: SkillLike) -> list[int]:
-    """Returns the marks of the script that defines a function, or that has embedded a name."""
+    """Returns the `Register.script` numbers of a skill, given as a function or embedded name."""
     if isinstance(skill, str):
         return embedded_scripts.get(skill.partition("@")[0], [])
     return getattr(getattr(skill, "__mesh_skill__", None), "script", [])
 
 
 def refuse_unnamed(args: tuple[Any, ...]) -> None:
-    """Refuses inputs without a name, which type checkers let through.
+    """Refuses positional inputs, which type checkers let through.
 
     Raises:
-        TypeError: there are some.
+        TypeError: `args` is not empty.
     """
     if args:
         raise TypeError(

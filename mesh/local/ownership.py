@@ -101,7 +101,7 @@ class Ownership:
         """Return the local socket of the first peer that runs.
 
         Raises:
-            NoPeer: None runs.
+            NoPeer: No peer runs.
         """
         for peer in read_mesh(self.folder).peers:
             if running_pid((self.folder / peer.pid_file).parent) is not None:

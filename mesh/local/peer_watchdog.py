@@ -21,7 +21,7 @@ _log = logging.getLogger("mesh.embedded")
 
 
 class PeerWatchdog:
-    """Watches the mesh of an ownership that has been entered, until `close`."""
+    """Restarts the crashed peers of an entered `Ownership`, until `close` is called."""
 
     def __init__(self, ownership: Ownership) -> None:
         self._ownership = ownership

@@ -43,7 +43,7 @@ def keys_of(kind: type) -> Mapping[str, str] | None:
 
 
 def has_post_init(kind: type) -> bool:
-    """Whether a record that is no model runs code of its own when it is built."""
+    """Whether a record class, other than a pydantic model, has a post-init hook."""
     return hasattr(kind, "__post_init__") or hasattr(kind, "__attrs_post_init__")
 
 

@@ -25,9 +25,9 @@ FORMAT = "mesh-history"
 FORMAT_VERSION = 1
 STEPS_LIMIT = 200_000
 VALUES_LIMIT = 256 * 1024 * 1024
-"""Bytes of the values in one history."""
+"""The most bytes of values in one history."""
 BLOBS_LIMIT = 128 * 1024 * 1024
-"""Bytes of the blobs in one history."""
+"""The most bytes of blobs in one history."""
 FILE_LIMIT = 1024 * 1024 * 1024
 
 Name = Annotated[str, msgspec.Meta(max_length=128)]

@@ -7,7 +7,8 @@ from mesh.definitions.limits import STORES_PREFIX
 
 ACTOR_KEY = "items"
 WRITING_HANDLERS = (".write_items", ".index_items")
-"""How the names of the skills end that write a store's entries. They begin with its name."""
+"""The suffixes of the names of the skills that write a store's entries. Those names begin with the
+store's name."""
 
 
 def store_root(space: str, name: str, key: str = ACTOR_KEY) -> str:
@@ -17,5 +18,5 @@ def store_root(space: str, name: str, key: str = ACTOR_KEY) -> str:
 
 
 def is_listed(key: str, *prefixes: str) -> bool:
-    """Returns whether a reader of some prefixes gets a key. Stores' entries must be asked for."""
+    """Returns whether a listing shows a key. It shows stores' entries only if asked for them."""
     return not key.startswith(STORES_PREFIX) or all(p.startswith(STORES_PREFIX) for p in prefixes)

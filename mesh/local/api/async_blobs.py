@@ -36,7 +36,7 @@ class AsyncBlobs:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
-        """Takes the function that sends a request and returns its reply."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     async def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:

@@ -96,7 +96,7 @@ class AsyncBoard:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
-        """Takes the function that sends a request and returns its reply."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     @property
@@ -419,7 +419,7 @@ class AsyncBoard:
         ttl: Duration | UnsetType | None = UNSET,
         embedding: Vector | UnsetType | None = UNSET,
     ) -> Any:
-        """Replaces a key's value by what `function` makes of it, and loses no concurrent update.
+        """Replaces a key's value with the result of `function`, and loses no concurrent update.
 
         For example: ``board.update("stock/apples", lambda count: (count or 0) + 1)``. The electors
         put the updates of a key in order, so this needs their quorum. In a workflow it takes effect

@@ -1,4 +1,4 @@
-"""The handle of a chain, for coroutines. It does not know how requests travel."""
+"""The handle of a chain, for coroutines. It is independent of the transport."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
@@ -27,7 +27,7 @@ class AsyncChain:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]], id: str) -> None:
-        """Internal. Takes the function that sends a request and returns its reply."""
+        """Internal. `ask` sends a request to the peer and returns the reply."""
         self._ask = ask
         self._id = checked_id(id)
 
@@ -60,7 +60,7 @@ class AsyncChain:
         """Yields the chain's report now, and whenever it has changed, until the chain is at rest.
 
         Args:
-            interval: The time between two looks. In a workflow, each look adds to the history.
+            interval: The time between two polls. In a workflow, each poll adds to the history.
         """
         if not seconds_left("interval", interval):
             raise ValueError(f"interval must be above zero, not {interval!r}")
@@ -87,7 +87,7 @@ class AsyncChain:
     async def erase(
         self, *, with_caused: bool | None = None, dry_run: bool = False
     ) -> dict[str, Any]:
-        """Erases all runs of a chain that is at rest, as `Client.erase` does for one.
+        """Erases all runs of a chain that is at rest, as `Client.erase` does for one run.
 
         The entries that it has written stay. To remove them too, delete the keys in the report's
         `written`. This cannot be undone.

@@ -68,7 +68,7 @@ class AsyncStrongBoard:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
-        """Takes the function that sends a request and returns its reply."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     async def get(self, key: str, default: Any = None) -> Any:

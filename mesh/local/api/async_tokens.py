@@ -31,7 +31,7 @@ class AsyncTokens:
     """Creates, lists and revokes access tokens. A client that uses a token may not do this."""
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
-        """Takes the function that sends a request to the peer."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     async def create(
@@ -260,5 +260,5 @@ def _lifetime_s(expires: Duration) -> float:
 
 
 def _names(given: Iterable[str]) -> tuple[str, ...]:
-    """Takes a single text as one name. Its letters would include the pattern for everything."""
+    """Return names as a tuple. A string is one name, because one of its letters could be ``*``."""
     return (given,) if isinstance(given, str) else tuple(given)

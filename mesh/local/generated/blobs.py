@@ -37,7 +37,7 @@ class Blobs:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
-        """Takes the function that sends a request and returns its reply."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:

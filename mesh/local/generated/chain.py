@@ -1,5 +1,5 @@
 # Made of mesh/local/api/async_chain.py by `make unasync`: change that one.
-"""The handle of a chain, for synchronous code. It does not know how requests travel."""
+"""The handle of a chain, for synchronous code. It is independent of the transport."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -28,7 +28,7 @@ class Chain:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Any], id: str) -> None:
-        """Internal. Takes the function that sends a request and returns its reply."""
+        """Internal. `ask` sends a request to the peer and returns the reply."""
         self._ask = ask
         self._id = checked_id(id)
 
@@ -61,7 +61,7 @@ class Chain:
         """Yields the chain's report now, and whenever it has changed, until the chain is at rest.
 
         Args:
-            interval: The time between two looks. In a workflow, each look adds to the history.
+            interval: The time between two polls. In a workflow, each poll adds to the history.
         """
         if not seconds_left("interval", interval):
             raise ValueError(f"interval must be above zero, not {interval!r}")
@@ -86,7 +86,7 @@ class Chain:
         return report
 
     def erase(self, *, with_caused: bool | None = None, dry_run: bool = False) -> dict[str, Any]:
-        """Erases all runs of a chain that is at rest, as `Client.erase` does for one.
+        """Erases all runs of a chain that is at rest, as `Client.erase` does for one run.
 
         The entries that it has written stay. To remove them too, delete the keys in the report's
         `written`. This cannot be undone.

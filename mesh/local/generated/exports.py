@@ -26,10 +26,10 @@ Ask = Callable[[BoardAsked], Any]
 
 
 def read_history(ask: Ask, task: str, *, sensitive: bool, version: str = "") -> RunHistory:
-    """The history of a run, without its blobs. A delivery gets the input that `version` takes.
+    """Read a run's history without its blobs. A delivery's input is the one for `version`.
 
     Raises:
-        Refused: as the verb ``export`` is; or ``HistoryChanged``, ``TooLarge``, ``Malformed``.
+        Refused: As for the request ``export``, or ``HistoryChanged``, ``TooLarge``, ``Malformed``.
     """
     for _ in range(READS):
         if (history := _read_pages(ask, task, version, sensitive=sensitive)) is not None:
@@ -69,10 +69,10 @@ def _read_pages(ask: Ask, task: str, version: str, *, sensitive: bool) -> RunHis
 
 
 def with_blobs(ask: Ask, history: RunHistory) -> RunHistory:
-    """A history with the blobs that the run has read.
+    """Return a history with the contents of the blobs that its run has read.
 
-    If a read has recorded no name, every value that looks like one is tried. A blob that cannot be
-    had is left out, and a replay that needs it says so.
+    If a read has recorded no name, every value that looks like a name is tried. A blob that cannot
+    be fetched is left out, and a replay that needs it says so.
     """
     values = [step.value for step in history.steps if step.label in BLOB_READS]
     if any(value.plain is None for value in values):

@@ -69,7 +69,7 @@ class StrongBoard:
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
-        """Takes the function that sends a request and returns its reply."""
+        """`ask` sends a request to the peer and returns the reply."""
         self._ask = ask
 
     def get(self, key: str, default: Any = None) -> Any:

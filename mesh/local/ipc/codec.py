@@ -14,14 +14,14 @@ from mesh.local.messages import Refused as RefusedMessage
 
 LENGTH_BYTES = 4
 RECEIVE_BYTES = 96 * 1024
-"""Asked of a socket at once. From 128 KiB on the C library maps memory anew for each read, which
-takes three system calls more than the read itself."""
+"""The most bytes in one read from a socket. From 128 KiB on, the C library maps new memory for each
+read, which takes three extra system calls."""
 ARGUMENTS_DEPTH = 8
-"""Levels of the arguments of a question, beside those of a value in them."""
+"""The levels of nesting that a request's arguments may add to those of a value in them."""
 TOO_DEEP = f"a value nested deeper than {DEPTH_LIMIT} levels"
 WITHDRAW = "withdraw"
 FIELDS_LIMIT = 64
-"""Fields of a message among which its request is looked for."""
+"""The most fields of a malformed message that are searched for its request number."""
 
 M = TypeVar("M")
 
@@ -34,11 +34,11 @@ _encoder = msgspec.msgpack.Encoder(enc_hook=extension_of)
 
 
 def encode_value(value: Any) -> msgspec.Raw:
-    """Any plain value, encoded once.
+    """Encode a plain value as MessagePack, so that messages can embed it as it is.
 
     Raises:
-        Refused: InvalidInput: it is none that can travel, and why.
-        TypeError: it holds something of a type that cannot.
+        Refused: InvalidInput: the value cannot be encoded, and the message says why.
+        TypeError: The value contains an object of a type that cannot be encoded.
     """
     try:
         return msgspec.Raw(_encoder.encode(value))
@@ -52,12 +52,12 @@ def encode_value(value: Any) -> msgspec.Raw:
 
 
 def encode_arguments(arguments: Any) -> msgspec.Raw:
-    """What a question to a peer says, encoded and within the limits of values.
+    """Encode the arguments of a request to a peer, and check them against the limits of values.
 
-    The argument ``value`` is an answer or a message, which may be any value that can travel.
+    The argument ``value`` is an answer or a message, which may be any serialisable value.
 
     Raises:
-        Refused, TypeError: as of `encode_value`.
+        Refused, TypeError: As for `encode_value`.
     """
     if isinstance(arguments, dict) and "value" in arguments:
         # Imported here, so that commands which only ask a peer start sooner.
@@ -74,15 +74,15 @@ def encode_arguments(arguments: Any) -> msgspec.Raw:
 
 
 def withdrawal(request: int, asked: int) -> Ask:
-    """Says that nobody waits any more for the answer to the request `asked`.
+    """Return the message that says that nobody waits for the answer to request `asked` any more.
 
-    It is a question, because a peer that does not know it refuses it, and that is all.
+    It is an `Ask`, so that a peer which does not know the verb only refuses it.
     """
     return Ask(request=request, verb=WITHDRAW, arguments=encode_value({"request": asked}))
 
 
 def pack(message: LocalMessage) -> bytes:
-    """One message as it goes on the socket.
+    """Encode a message for the socket, with its length in front.
 
     Raises:
         ProtocolError: the message is longer than `MESSAGE_LIMIT`.
@@ -100,14 +100,15 @@ def pack(message: LocalMessage) -> bytes:
 
 
 class Unpacker(Generic[M]):
-    """Cuts received bytes into messages of one direction."""
+    """Splits the bytes received from a socket into the messages of one direction."""
 
     def __init__(self, decoder: msgspec.msgpack.Decoder[M]) -> None:
         """Use `for_peer` or `for_local`."""
         self._decoder = decoder
         self._buffer = bytearray()
         self.counts_items = False
-        """Whether a whole message is held to the limits of one value, before it is decoded."""
+        """Whether each whole message is checked against the limits of one value before it is
+        decoded."""
 
     @property
     def is_inside_message(self) -> bool:
@@ -116,18 +117,17 @@ class Unpacker(Generic[M]):
 
     @property
     def unfinished_bytes(self) -> int:
-        """How much has arrived of a message that has not ended."""
+        """The number of bytes that have arrived of an incomplete message."""
         return len(self._buffer)
 
     def feed(self, data: bytes) -> Iterator[M | RefusedMessage]:
-        """Takes what was read and yields the messages that are whole.
+        """Add received bytes to the buffer, and yield the messages that are now complete.
 
-        In place of one whose fields are not as they should be, or nested deeper than this
-        interpreter follows, comes the refusal of its request: the connection goes on, and
-        with it all else that was asked.
+        If a message has invalid fields, or is nested too deeply for this interpreter, the refusal
+        of its request is yielded instead. So the connection and its other requests go on.
 
         Raises:
-            ProtocolError: too long, or not a message of this direction.
+            ProtocolError: A message is too long, or is not one of this direction.
         """
         self._buffer += data
         start = 0
@@ -161,10 +161,10 @@ class Unpacker(Generic[M]):
 
 
 def refusal_of(request: int, why: str) -> RefusedMessage:
-    """What answers a request that cannot be read.
+    """Return the refusal for a request that cannot be decoded.
 
     Raises:
-        ProtocolError: nobody knows which request it was.
+        ProtocolError: The request's number is not known.
     """
     if not request:
         raise ProtocolError(f"not a message of the local protocol: {why}")
@@ -189,10 +189,10 @@ def _request_of(body: bytes) -> int:
 
 
 def for_peer() -> Unpacker[FromLocal]:
-    """What a peer reads from its local socket."""
+    """Return an unpacker for the messages that a peer reads from its local socket."""
     return Unpacker(msgspec.msgpack.Decoder(FromLocal))
 
 
 def for_local() -> Unpacker[FromPeer]:
-    """What a client or worker reads from its peer."""
+    """Return an unpacker for the messages that a client or worker reads from its peer."""
     return Unpacker(msgspec.msgpack.Decoder(FromPeer))

@@ -1,7 +1,8 @@
-"""Connecting to a peer's socket.
+"""Connects to a peer's socket.
 
-A peer that is paused, or busy for a moment, accepts nobody. Its socket keeps a line of those
-who come meanwhile, and once that is full, the system refuses at once. Such a peer is there.
+A peer that is paused, or busy for a moment, accepts no connections. They wait in its socket's
+listen backlog, and once that is full, the system refuses further ones at once. Such a peer is still
+running, so connecting is retried.
 """
 
 import socket
@@ -10,23 +11,23 @@ import time
 from mesh.local.errors import PeerFull
 
 AGAIN_S = 0.02
-"""Between two tries where the line is full."""
+"""The pause between two tries to connect while the listen backlog is full."""
 LINE_IS_FULL = "too many clients are waiting to connect"
 
 
 def open_socket() -> socket.socket:
-    """A socket that is to be connected, and never waits."""
+    """Return a new non-blocking Unix socket."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.setblocking(False)
     return sock
 
 
 def is_connected(sock: socket.socket, address: str, until: float) -> bool:
-    """Connects; False where the peer's line is full and it is to be tried again in `AGAIN_S`.
+    """Try to connect. Return False if the backlog is full, to be tried again after `AGAIN_S`.
 
     Raises:
-        PeerFull: it was full until now, and it is time.
-        OSError: nobody listens there.
+        PeerFull: The backlog is still full, and the time `until` has passed.
+        OSError: Nobody listens at the address.
     """
     try:
         sock.connect(address)
@@ -38,10 +39,10 @@ def is_connected(sock: socket.socket, address: str, until: float) -> bool:
 
 
 def connected(address: str, until: float) -> socket.socket:
-    """A connection to a peer; waits for a place in its line.
+    """Return a socket that is connected to a peer. Wait until `until` if its backlog is full.
 
     Raises:
-        PeerFull, OSError: as `is_connected`.
+        PeerFull, OSError: As for `is_connected`.
     """
     sock = open_socket()
     try:

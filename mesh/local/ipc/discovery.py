@@ -1,8 +1,8 @@
-"""Where a mesh is on this machine: its folder, and its peers' sockets.
+"""Finds a mesh on this machine: its folder, and its peers' sockets.
 
-For clients, workers, the command line and the peers themselves. What a mesh
-folder says of itself to them is `mesh.json`; the sockets live in a short
-folder of the user's own, because a Unix socket's path has little room.
+Clients, workers, the command line and the peers themselves use this module. They read the file
+`mesh.json`, which describes a mesh folder. The sockets are in a folder of the user's own with a
+short path, because the path of a Unix socket has a low length limit.
 """
 
 import contextlib
@@ -27,34 +27,37 @@ MESH_FILE = "mesh.json"
 LOCK_FILE = "lock"
 REVOKED_FILE = "revoked"
 DISK_FAILED_FILE = "disk-failed"
-"""In a peer's folder: the error of the disk that ended its last run."""
+"""The file in a peer's folder that has the disk error which ended its last run."""
 DAMAGED_FILE = "damaged"
 RESTARTING_FILE = "restarting"
-"""In a peer's folder: notes that say why it has stopped."""
+"""Two notes in a peer's folder that say why it has stopped: its data is damaged, or a supervisor is
+restarting it."""
 RESTART_S = 30.0
 """How long clients wait for a supervisor to start a peer again that it has stopped."""
 STARTING_S = 300.0
-"""How long after that stop they wait if the new process runs, but is still reading its data."""
+"""How long after a supervisor's stop clients wait, if the peer's new process runs but is still
+reading its data."""
 FOLDER_LINK = "folder"
 """In a mesh's runtime folder: a symbolic link to its mesh folder."""
 ELECTOR = "MESH_ELECTOR"
-"""The variable that names the peer whose voter a command is. Its clients prefer that peer."""
+"""The environment variable that names the peer for which a command acts as a voter. The command's
+clients prefer that peer."""
 FORMAT = 1
 SOCKET_PATH_LIMIT = 103
-"""Bytes in a Unix socket's path: 107 on Linux, 103 on macOS."""
+"""The most bytes in a Unix socket's path: 107 on Linux, 103 on macOS."""
 PLACE_CHARACTERS = 12
 MESH_FILE_LIMIT = 16 * 1024 * 1024
 NAMES_KEPT = 1024
 RECORDING_MB = 128
-"""MiB that a peer's flight recording may take, where nothing else is said."""
+"""The default limit on a peer's flight recording, in MiB."""
 BLOB_QUOTA = 4 * 1024**3
-"""And bytes that its blobs may."""
+"""The default limit on a peer's blobs, in bytes."""
 BY_OPTION = "option"
 """The origin of a setting that was given on the command line."""
 
 
 class NoMesh(NoPeer):
-    """No mesh was found, or what was found is not one; says where, and what to try."""
+    """No valid mesh folder was found. The message says where it was sought, and what to try."""
 
 
 class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -145,7 +148,7 @@ _decoder = msgspec.json.Decoder(MeshFile)
 
 @lru_cache(maxsize=NAMES_KEPT)
 def natural_key(name: str) -> tuple[tuple[int, int, str], ...]:
-    """Sorts names as people count: peer-2 before peer-10."""
+    """Return a sort key that orders numbers in names by value: peer-2 before peer-10."""
     parts = re.findall(r"[0-9]+|[^0-9]+", name)
     return tuple((0, int(part), part) if "0" <= part[0] <= "9" else (1, 0, part) for part in parts)
 
@@ -264,7 +267,10 @@ def read_note(path: Path) -> str:
 
 
 def running_pid(peer_folder: Path) -> int | None:
-    """Return the pid that holds a peer's folder, paused or not, or 0 if it has not said yet."""
+    """Return the pid of the process that has locked a peer's folder, or None if none has.
+
+    A paused peer counts too. The result is 0 if the process has not written its pid yet.
+    """
     try:
         with (peer_folder / LOCK_FILE).open("rb") as file:
             try:
@@ -304,7 +310,7 @@ def is_restarting(folder: Path) -> bool:
 
 
 def note_restart(peer_folder: Path, is_expected: bool) -> None:
-    """Tell clients whether to wait for this peer. A disk that refuses the note stops nothing."""
+    """Tell clients whether to wait for this peer's restart. Errors of the disk are ignored."""
     with contextlib.suppress(OSError):
         if is_expected:
             (peer_folder / RESTARTING_FILE).touch(0o600)
@@ -366,12 +372,12 @@ def find_folder(
 ) -> Path:
     """Find the folder of the mesh that a command or client is to use.
 
-    That is `explicit` (``--dir``), otherwise ``$MESH_DIR``, the nearest
-    ``.mesh`` of this user upwards from `start` (the current folder), or, with
-    `guess`, the user's only running mesh. What stops or kills does not guess.
+    That is `explicit` (``--dir``), otherwise ``$MESH_DIR``, the nearest ``.mesh`` of this user
+    upwards from `start` (the current folder), or, with `guess`, the user's only running mesh.
+    Commands that stop or kill peers do not guess.
 
     Raises:
-        NoMesh: none, or several; lists those that run.
+        NoMesh: No mesh was found, or there are several. The message lists the running ones.
     """
     for given in (explicit, environ.get("MESH_DIR") or None):
         if given is not None:

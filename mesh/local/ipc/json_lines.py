@@ -20,7 +20,8 @@ from mesh.local.values.json_values import json_bytes
 
 OPENING = b"{"
 MALFORMED = msgspec.Raw(b'{"malformed":true}')
-"""Stands for a value that JSON cannot say: values are passed on undecoded, whoever sent them."""
+"""Replaces a value that cannot be written as JSON. Any sender can cause that, because values are
+forwarded without being decoded."""
 
 _encode_json = msgspec.json.Encoder().encode
 _decode_json = msgspec.json.Decoder().decode
@@ -30,7 +31,7 @@ _request_of = re.compile(
     rb'\{(?:\s*+(?!"request")"\w*+"\s*+:\s*+(?:"[^"\\]*+"|[\w.+-]*+)\s*+,)*+'
     rb'\s*+"request"\s*+:\s*+([0-9]{1,18})\s*+[,}]'
 ).match
-"""Finds the number of a request that comes before what is nested in its message."""
+"""Finds the request number in a JSON message, if it comes before any nested value."""
 
 _EACH = "*"
 _Path = tuple[str | int, ...]
@@ -50,21 +51,21 @@ _Fault = (msgspec.MsgspecError, RecursionError, ValueError, TypeError, OverflowE
 
 
 class Reader(Protocol):
-    """Cuts what a connection receives into messages."""
+    """Splits the bytes that a connection receives into messages."""
 
     def feed(self, data: bytes) -> Iterator[FromLocal | Refused]:
-        """Takes what was read, and yields the messages that are whole, or what refuses one."""
+        """Add received bytes, and yield each complete message, or its refusal if it is invalid."""
 
 
 def by_first_byte(data: bytes) -> tuple[Reader, Callable[[LocalMessage], bytes]]:
-    """What reads a new connection, from its first bytes, and what packs its answers."""
+    """Return the reader and the encoder for a new connection, chosen by its first byte."""
     if data.startswith(OPENING):
         return LineReader(), pack_line
     return for_peer(), pack
 
 
 def pack_line(message: LocalMessage) -> bytes:
-    """One message as a line.
+    """Encode a message as one line of JSON.
 
     Raises:
         ProtocolError: the message is longer than `MESSAGE_LIMIT`.
@@ -79,7 +80,7 @@ def pack_line(message: LocalMessage) -> bytes:
 
 
 class LineReader:
-    """Cuts received bytes into lines, and those into messages from a client or worker."""
+    """Splits received bytes into lines, and decodes each as a message from a client or worker."""
 
     def __init__(self) -> None:
         self._decoder = msgspec.msgpack.Decoder(FromLocal)
@@ -87,10 +88,10 @@ class LineReader:
         self._searched = 0
 
     def feed(self, data: bytes) -> Iterator[FromLocal | Refused]:
-        """Takes what was read and yields the messages that are whole, or what refuses one.
+        """Add received bytes, and yield each complete message, or its refusal if it is invalid.
 
         Raises:
-            ProtocolError: too long, or not a message of a client or worker.
+            ProtocolError: A line is too long, or is not a message of a client or worker.
         """
         self._buffer += data
         start = 0
@@ -175,7 +176,7 @@ def _with_bytes(value: Any, path: _Path, where: str) -> Any:
 
 
 def _plain(value: Any) -> Any:
-    """A message as what JSON can say, the values in it encoded already."""
+    """Convert a message to JSON-compatible data, with its values already encoded as JSON."""
     if isinstance(value, msgspec.Raw):
         return _value(value)
     if isinstance(value, msgspec.Struct):

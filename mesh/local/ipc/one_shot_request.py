@@ -1,7 +1,7 @@
-"""One question to one peer, over a connection of its own. For short-lived callers.
+"""Sends one request to one peer, over a connection of its own, for short-lived callers.
 
-Clients that stay use `mesh.client`; this is for launchers and the command
-line, which ask many peers a little, some of them stopped or gone.
+Long-lived clients use `mesh.client`. This module is for launchers and the command line, which send
+a few requests to each of many peers, some of which may be stopped or gone.
 """
 
 import time
@@ -20,12 +20,12 @@ READ_BYTES = 256 * 1024
 
 
 class NoAnswer(Exception):
-    """Nobody answered: no such socket, nobody listening, or not within the time given.
+    """A peer did not answer: its socket is missing, nobody listens there, or the time ran out.
 
     Attributes:
         refused: True where nothing listens there, so no process is behind it;
             False where somebody does but does not answer (stopped, or too busy).
-        in_short: why, in a few words, without whom.
+        in_short: the reason in a few words, without the peer's name.
     """
 
     def __init__(self, message: str, refused: bool) -> None:
@@ -39,11 +39,11 @@ class TurnedAway(NoAnswer):
 
 
 class QuestionRefused(Exception):
-    """The peer answered that it will not do this."""
+    """The peer has refused the request."""
 
 
 def ask(address: Path, verb: str, arguments: Any = None, timeout_s: float = 2.0) -> Any:
-    """Asks one peer one question.
+    """Send one request to a peer, and return the decoded answer.
 
     Args:
         address: the peer's local socket.
@@ -52,7 +52,7 @@ def ask(address: Path, verb: str, arguments: Any = None, timeout_s: float = 2.0)
         timeout_s: for the whole exchange.
 
     Raises:
-        NoAnswer: see there.
+        NoAnswer: the peer did not answer in time, or its answer is invalid.
         QuestionRefused: the peer does not know the verb, or refuses.
         NoPeer: its release is too old, so it was not asked. Any release can be asked to ``stop``.
     """
@@ -69,10 +69,10 @@ def ask(address: Path, verb: str, arguments: Any = None, timeout_s: float = 2.0)
 
 
 def greet(address: Path, timeout_s: float = 1.0) -> Welcome:
-    """What a peer says of itself to whoever connects.
+    """Connect to a peer, and return its `Welcome` message.
 
     Raises:
-        NoAnswer: see there.
+        NoAnswer: the peer did not answer in time.
         NoPeer: its release is too old.
     """
     welcome = _exchange(address, None, timeout_s)
@@ -91,7 +91,7 @@ def ping(address: Path, timeout_s: float = 1.0) -> bool:
 def _exchange(
     address: Path, question: LocalMessage | None, timeout_s: float, any_release: bool = False
 ) -> LocalMessage:
-    """The answer to a question; without one, the welcome."""
+    """Send a request and return its answer. Without a request, return the peer's `Welcome`."""
     ends = time.monotonic() + timeout_s
     try:
         with connected(str(address), ends) as stream:

@@ -1,4 +1,4 @@
-"""Messages of the local protocol with the plain form of their values. No I/O.
+"""Converts the typed values in messages of the local protocol to their plain form. No I/O.
 
 A peer sends this form to whoever has not asked for typed values, and takes every message in it
 until the mesh version allows them. A client sends it to a peer that does not know them.

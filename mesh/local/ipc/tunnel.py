@@ -6,10 +6,11 @@ client sends no ``hello``, because the gateway does that for it.
 
 PATH = "/v1/connect"
 UNCONFIRMED = "token_unconfirmed"
-"""Is true in a gateway's 503 if its peer is alive, but cannot confirm the token."""
+"""The field that is true in a gateway's 503 if its peer is alive but cannot confirm the token."""
 SUBPROTOCOL = "stigmesh.v1"
-"""Its number is the version of the local protocol."""
+"""The WebSocket subprotocol. Its number is the version of the local protocol."""
 TYPED_VALUES = "Mesh-Typed-Values"
-"""The header that stands for `typed_values` in that ``hello``, if it is ``true``."""
+"""The header with which a client sets `typed_values` in the gateway's ``hello``, by giving the
+value ``true``."""
 PIECE_LIMIT = 64 * 1024
-"""Bytes in one WebSocket message, either way."""
+"""The most bytes in one WebSocket message, in either direction."""

@@ -1,4 +1,4 @@
-"""Values as they travel: made plain in the style that their destination needs, and encoded."""
+"""Encodes and decodes the values that are sent, in the `Style` that their destination needs."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -18,30 +18,32 @@ from mesh.local.values.plain import Style, plain_of
 from mesh.local.values.repairs import holds_zones, without_zones
 
 SHOWN = Style(secrets="mask")
-"""For what people read: logs, and what a question is about."""
+"""The style for values that people read, such as logs and the subject of a question."""
 SHARED = Style(secrets="refuse", keeps_types=True)
-"""For what both programs and people read without a schema, such as the blackboard."""
+"""The style for values that both programs and people read without a schema, as on the
+blackboard."""
 KEPT = Style(secrets="reveal", keeps_types=True)
-"""For what only a workflow itself reads again: the values of its steps, and its state."""
+"""The style for values that only a workflow itself reads again: its steps' results and its
+state."""
 _PLACED = Style(secrets="mask", keeps_types=True, check_scalar=encode_value)
 
 _encode_sorted = msgspec.msgpack.Encoder(enc_hook=text_of, order="deterministic").encode
 
 
 def encode_plain(value: Any, style: Style = SHOWN) -> msgspec.Raw:
-    """Any value, made plain and encoded.
+    """Convert a value to plain data, and encode it.
 
     Raises:
-        Refused, TypeError: as of `encode_value`, with the place.
+        Refused, TypeError: As for `encode_value`, with the path of the offending part.
     """
     return encode_made(plain_of(value, style))
 
 
 def encode_made(plain: Any) -> msgspec.Raw:
-    """A value that `made_plain` made, encoded.
+    """Encode a value that `made_plain` has returned.
 
     Raises:
-        Refused, TypeError: as of `encode_value`, with the place.
+        Refused, TypeError: As for `encode_value`, with the path of the offending part.
     """
     try:
         return encode_value(plain)
@@ -51,20 +53,20 @@ def encode_made(plain: Any) -> msgspec.Raw:
 
 
 def made_plain(value: Any, style: Style = SHOWN) -> Any:
-    """Any value as what JSON can say.
+    """Convert a value to plain data, which consists only of JSON's types.
 
     Raises:
-        TypeError: it holds something that cannot travel.
+        TypeError: The value contains something that cannot be serialised.
     """
     return plain_of(value, style)
 
 
 def encode_inputs(inputs: Mapping[str, Any]) -> msgspec.Raw:
-    """The keyword inputs of one task.
+    """Encode the keyword inputs of one task, and check them against the limits.
 
     Raises:
         Refused: TooLarge, InvalidInput.
-        TypeError: they hold something that cannot travel.
+        TypeError: The inputs contain something that cannot be serialised.
     """
     raw = encode_made(plain_of(inputs, GIVEN))
     size = memoryview(raw).nbytes
@@ -88,7 +90,7 @@ def canonical(plain: Any) -> bytes:
         plain: a value from `made_plain` or `decode_value`.
 
     Raises:
-        Refused, TypeError: as of `encode_made`.
+        Refused, TypeError: As for `encode_made`.
     """
     try:
         return _encode_sorted(plain)
@@ -98,20 +100,20 @@ def canonical(plain: Any) -> bytes:
 
 
 def decode_value(raw: msgspec.Raw) -> Any:
-    """The plain form of encoded bytes. A program's values are read with `decode_given`."""
+    """Decode a value to its plain form. Values for a user's program need `decode_given`."""
     return decode_plain(raw)
 
 
 def as_kept(value: Any) -> Any:
-    """As the `read` of a result, this asks for its marked form, from which a stream takes parts."""
+    """Return a value unchanged. As a result's `read`, this selects the marked form for streams."""
     return value
 
 
 def decode_answer(raw: msgspec.Raw, decode: Callable[[Any], Any] = decode_given) -> Any:
-    """The value of a peer's answer.
+    """Decode the value of a peer's answer.
 
     Raises:
-        Refused: OutcomeUnknown: it does not decode.
+        Refused: OutcomeUnknown: the value does not decode.
     """
     try:
         return decode(raw)
@@ -121,10 +123,10 @@ def decode_answer(raw: msgspec.Raw, decode: Callable[[Any], Any] = decode_given)
 
 
 def value_of_done(end: SettledTask, read: ReadValue | None) -> Any:
-    """The value of a task that is done, as `read` makes it where there is one.
+    """Decode the result of a task that is done, and convert it with `read` if that is given.
 
     Raises:
-        TaskFailed: InvalidOutput: it does not decode, or `read` does not take it.
+        TaskFailed: InvalidOutput: the result does not decode, or `read` rejects it.
     """
     if read is as_kept and not KEEPS_TYPES.get():
         read = None

@@ -1,4 +1,4 @@
-"""What has gone wrong with a mesh's work: the checks, and the watch that reports what is new.
+"""The checks for problems with a mesh's work, and the watch that reports new problems.
 
 `mesh doctor` shares the checks of stranded runs, stalled reactions and workflows' warnings.
 """

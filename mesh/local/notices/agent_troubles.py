@@ -21,7 +21,10 @@ def trouble_text(trouble: Row, skill: str) -> str:
 
 
 def of_agent(row: Row) -> Iterator[Finding]:
-    """Judge a row of `mesh agents`. If all agents fail alike, their tasks may be at fault."""
+    """Yield warnings for a row of `mesh agents` whose agent is paused or avoided.
+
+    If all agents fail alike, their tasks may be at fault, so that gives no warning.
+    """
     for trouble in row.get("troubles", ()):
         found = trouble_text(trouble, row["skill"])
         if trouble["state"] == "paused":

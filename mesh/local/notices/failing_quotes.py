@@ -8,11 +8,11 @@ from mesh.local.requests.partition_status import Row
 
 CHECK = "quotes"
 FAILURES_TO_WARN = 3
-"""Fewer can be the work of one restart or one slow moment."""
+"""The failed quotes that cause a warning. One restart or slow moment can cause fewer."""
 
 
 def of_agent(row: Row, least: int = FAILURES_TO_WARN) -> Iterator[Finding]:
-    """Judge a row of `mesh agents`."""
+    """Yield a warning for a row of `mesh agents` with at least `least` failed quotes."""
     if (failures := row.get("failed_quotes")) and failures["count"] >= least:
         yield Finding(
             CHECK, row["agent"], "warning",

@@ -13,9 +13,9 @@ from mesh.local.requests.partition_status import Row
 DEAD_LETTERS, WORKFLOWS, VOTES = "dead-letters", "workflows", "votes"
 BUDGET_EXCEEDED = "BudgetExceeded"
 NAMED_LIMIT = 3
-"""More dead letters of one skill and one kind of error are summed up."""
+"""The most dead letters of one skill and kind of error that are reported one by one."""
 ERROR_LIMIT = 400
-"""The characters of an error's first line that are quoted."""
+"""The most characters of an error's first line that are quoted."""
 FIRST_STEPS = {
     "invalid": "make the handler's types fit",
     "no-bidder": "let a quote handler return a bid for such input, or widen the task's limits",
@@ -27,7 +27,7 @@ FIRST_STEPS = {
     "hops": "end the loop of reactions, or raise hops=",
     "queue-timeout": "raise slots= or max_queue_age=",
 }
-"""What has to precede a redrive, by the reason of a dead letter."""
+"""The advice on what to do before a redrive, by the reason of the dead letter."""
 MAKE_ROOM = (
     "a task keeps its limit, so a larger budget helps only new work. If this one "
     "fits that limit, free the budget (`mesh budget NAME --reset` for a principal or a chain, or "
@@ -35,11 +35,12 @@ MAKE_ROOM = (
 )
 
 IsLogged = Callable[[str, str], bool]
-"""Takes a task and one of its warnings, and says whether the reader has that in the log."""
+"""A function that says, for a task and one of its warnings, whether the user's log already has
+it."""
 
 
 def of_dead_letters(tasks: Iterable[Row]) -> list[Finding]:
-    """Name each dead letter, or sum up those that are alike. They are given newest first."""
+    """Return a finding for each dead letter, or for many alike. `tasks` are newest first."""
     alike: dict[tuple[str, str], list[Row]] = {}
     for task in tasks:
         alike.setdefault((task["skill"], _error(task)["kind"]), []).append(task)
@@ -51,7 +52,7 @@ def of_dead_letters(tasks: Iterable[Row]) -> list[Finding]:
 
 
 def total_of_dead_letters(total: int, read: int) -> Finding:
-    """Count the dead letters if there are too many to read."""
+    """Return the finding with the total of dead letters, for when not all could be read."""
     return Finding(
         DEAD_LETTERS, "mesh", "warning",
         f"has {total:,} dead letters in all, of which only the newest {read} were read",
@@ -138,7 +139,7 @@ def of_warned_runs(tasks: Iterable[Row], is_logged: IsLogged | None = None) -> l
 
 
 def total_of_warned_runs(read: int) -> Finding:
-    """Say that there are too many runs with warnings to read."""
+    """Return the finding that says that there are too many runs with warnings to read."""
     return Finding(
         WORKFLOWS, "mesh", "warning",
         f"has more than {read} runs with warnings, and only the newest {read} were read",

@@ -1,4 +1,4 @@
-"""What a check finds."""
+"""The result of a health check, for `mesh doctor` and for notices."""
 
 from typing import Literal
 
@@ -8,15 +8,15 @@ Level = Literal["ok", "warning", "problem"]
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """One thing that was looked at.
+    """The result of one check of one subject.
 
     Attributes:
-        check: what kind of thing, for scripts; these names stay.
-        subject: which one: a peer, a file, a package.
-        level: whether it is as it should be.
-        found: what there is.
-        why: why that matters; "" where all is well.
-        remedy: what to try; "" where all is well.
+        check: The name of the check. It is stable, so scripts can rely on it.
+        subject: What was checked, such as a peer, a file or a package.
+        level: Whether all is well, or how serious the finding is.
+        found: What the check has observed.
+        why: Why that matters, or "" if all is well.
+        remedy: What to try, or "" if all is well.
     """
 
     check: str

@@ -16,9 +16,10 @@ from mesh.local.requests.partition_status import Row, named
 
 CONFIRM_S = 2.0
 READ_LIMIT = 200
-"""The newest dead letters, and the newest runs with warnings, that one look reads."""
+"""The most dead letters, and the most runs with warnings, that one round of checks reads. It reads
+the newest."""
 REMEMBERED_LIMIT = 20_000
-"""The reported events that are remembered. Those that were read longest ago make room."""
+"""The most reported events that are remembered. The least recently read is evicted first."""
 
 
 class Incomplete(Exception):
@@ -26,7 +27,10 @@ class Incomplete(Exception):
 
 
 class News:
-    """What one program has been told. Its methods raise what `ask` raises, and `Incomplete`."""
+    """Remembers which findings one program has been told, and yields only the new ones.
+
+    Its methods raise `Incomplete`, and any error that `ask` raises.
+    """
 
     def __init__(self, is_logged: failures.IsLogged | None = None) -> None:
         self._is_logged = is_logged
@@ -37,7 +41,8 @@ class News:
         self._since: dict[Hashable, float | None] = {}
         """When each present condition was first seen, or None if it has been reported."""
         self._hosted: dict[str, list[str]] | None = None
-        """The hosts for which no suspended run was found stranded."""
+        """The hosted versions of each skill at the last check, if it found no suspended run
+        stranded."""
         self.queueing: set[str] = set()
         """The skills whose single slot has been reported."""
 
@@ -88,7 +93,7 @@ class News:
                 yield slots.single_slot(skill)
 
     def conditions(self, ask: Ask, now: float, is_last: bool) -> Iterator[Finding]:
-        """Yield the new conditions that have lasted, or all new ones if no look will follow."""
+        """Yield the new conditions that have lasted, or all new ones if this is the last check."""
         present: dict[Hashable, Finding] = {}
         for finding in (*self._stranded(ask), *self._stalls(ask)):
             present.setdefault((finding.check, finding.subject, finding.why), finding)

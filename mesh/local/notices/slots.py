@@ -7,7 +7,7 @@ from mesh.local.notices.stranded import Ask
 from mesh.local.requests.partition_status import Row
 
 QUEUED_S = 1.0
-"""A call that has waited less is not reported."""
+"""A call that has waited for less than this is not reported."""
 TASKS_LIMIT = 20
 """The most tasks that are read to learn what they wait for."""
 

@@ -9,11 +9,11 @@ from mesh.local.notices.finding import Finding
 from mesh.local.requests.partition_status import Row
 
 MISSED_S = 24 * 3600
-"""How long a missed entry is warned of."""
+"""For how long a missed entry causes a warning."""
 
 
 def _as_rename(check: str, subject: str, stalled: str | None) -> Finding | None:
-    """Return the finding for a newcomer that waits because it may be an old one renamed."""
+    """Return a finding if a new reaction or subscription waits because it may be a rename."""
     if not (stalled and stalled.startswith(MAY_REPLACE)):
         return None
     why, _, advice = stalled.partition(". Write ")
@@ -23,7 +23,7 @@ def _as_rename(check: str, subject: str, stalled: str | None) -> Finding | None:
 
 
 def of_reaction(row: Row) -> Iterator[Finding]:
-    """Judge a row of `mesh reactions`. The check `pauses` reports a pause."""
+    """Yield the warnings for a row of `mesh reactions`. The check `pauses` reports pauses."""
     name = row["reaction"]
     if rename := _as_rename("reactions", name, row["stalled"]):
         yield rename
@@ -62,7 +62,7 @@ def of_reaction(row: Row) -> Iterator[Finding]:
 
 
 def of_subscription(row: Row) -> Iterator[Finding]:
-    """Judge a row of `mesh topics`."""
+    """Yield a warning for a row of `mesh topics` whose subscription is stalled."""
     topic, name = row.get("topic"), row.get("subscription")
     if rename := _as_rename("topics", f"{name} on {topic}", row.get("stalled")):
         yield rename

@@ -18,7 +18,7 @@ from mesh.local.requests.partition_status import Row
 
 CHECK = "skills"
 VERSIONS_S = 2.0
-"""After this long, the tasks of no further skill are read."""
+"""The time budget for reading queued tasks. After it, no further skill is checked."""
 TASKS_LIMIT = 100
 """The most tasks that are read at each end of a skill's queue."""
 OLDEST_S = 1.0
@@ -31,7 +31,7 @@ Ask = Callable[[str, Any], Any]
 
 
 class Queues:
-    """The queues of the whole mesh, and its hosts, at one moment.
+    """A snapshot of the whole mesh's queued tasks, and of the skills that have hosts.
 
     Attributes:
         rows: The rows of `mesh backlog` that have queued tasks.

@@ -79,7 +79,7 @@ class Watch:
         self._folder, self._tell = folder, tell
         self._news = News(is_logged)
         self._signs: dict[Path, Signs] | None = None
-        """The signs before the last look."""
+        """The peers' signs as they were read before the last round of checks."""
         self._is_complete = self._may_look_again = False
         self._looked_at = self._not_before = float("-inf")
         self._pause_s = 0.0
@@ -94,7 +94,7 @@ class Watch:
         self._thread.start()
 
     def stop(self) -> None:
-        """End the thread, and report all that is still untold."""
+        """End the thread, and report any findings that have not been reported yet."""
         self._stopping.set()
         self._deadline = time.monotonic() + LEAVING_S
         if self._thread.is_alive():
@@ -107,14 +107,14 @@ class Watch:
                 self._show(f"the last check for failures is incomplete: {why}", "run `mesh doctor`")
 
     def report_late_failures(self) -> None:
-        """After `stop`, report what has failed while the agents left. Their tasks have no host."""
+        """After `stop`, report the failures during the agents' shutdown, but no stranded tasks."""
         if self._may_look_again:
             self._may_look_again, self._deadline = False, time.monotonic() + LEAVING_S
             if (signs := self._read_signs()) and _progress(signs) != _progress(self._signs or {}):
                 self._look(signs, time.monotonic(), with_conditions=False)
 
     def tick(self, now: float) -> None:
-        """Read the signs, and take a look if one is due."""
+        """Read the peers' counters (signs), and run the checks if they are due."""
         if now < self._not_before or not (signs := self._read_signs()):
             return
         if now - self._looked_at < self._patience_s(signs):

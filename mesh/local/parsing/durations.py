@@ -29,7 +29,7 @@ with ``timeout=300`` replays with ``timeout="5m"``.
 """
 
 SECONDS_LIMIT = 1_000_000_000
-"""The longest duration, about 31 years."""
+"""The longest duration that is accepted, about 31 years."""
 
 D = TypeVar("D")
 _ADVICE = 'give seconds, a timedelta or a text such as "5m"'
@@ -39,7 +39,7 @@ _WHOLE = re.compile(f"(?:{_PART})+")
 
 
 class NotADuration(TypeError, ValueError):
-    """It is both, because some options have always raised the one, and some the other."""
+    """A value is not a duration. It has two bases, as options have always raised either error."""
 
 
 def seconds_of(duration: Duration, name: str = "") -> float:
@@ -72,9 +72,10 @@ def seconds_of(duration: Duration, name: str = "") -> float:
 
 
 def not_a_flag(name: str, duration: D) -> D:
-    """Return what was given for an option that could be mistaken for a switch, as ``cache=True``.
+    """Return a duration unchanged, but refuse True and False, as in ``cache=True``.
 
-    Other options take False and True as 0 and 1, as they always have.
+    This is for options that could be mistaken for a switch. Other options take False and True as 0
+    and 1, as they always have.
 
     Raises:
         NotADuration: It is True or False.
@@ -114,7 +115,7 @@ def checked_seconds(name: str, duration: Duration) -> float:
 
 
 def seconds_left(name: str, duration: Duration) -> float:
-    """Return the seconds to wait. A time that has passed, as ``until - now`` may give, is none.
+    """Return the seconds to wait. A negative duration, as ``until - now`` may give, counts as 0.
 
     Raises:
         TypeError, ValueError: It is not a duration, or is far too long.
@@ -124,12 +125,12 @@ def seconds_left(name: str, duration: Duration) -> float:
 
 
 def optional_seconds(name: str, duration: Duration | None) -> float | None:
-    """Return what `seconds_of` does, or None for None."""
+    """Return the seconds of a duration, or None for None."""
     return None if duration is None else seconds_of(duration, name)
 
 
 def retention_ms_of(retention: Duration, name: str = "") -> int:
-    """Return the milliseconds for which something is kept.
+    """Return a retention period in milliseconds.
 
     Data is deleted after that time, so its unit is never guessed.
 

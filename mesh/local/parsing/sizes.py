@@ -1,4 +1,4 @@
-"""Amounts of memory and disk space, as people write them."""
+"""Parses amounts of memory and disk space, such as ``512MB``."""
 
 import re
 
@@ -14,16 +14,16 @@ _PATTERN = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)\s*")
 
 BYTES_LIMIT = 2**63
 WORKER_LEAST = 40_000_000
-"""The least limit of a worker's memory, in bytes: one whose coroutines run holds 30 MB."""
+"""The lowest memory limit for a worker, in bytes. A worker that runs coroutines uses 30 MB."""
 QUOTA_LEAST = 32_000_000
 """The least disk quota of a peer, in bytes: a few of the largest inputs fill it."""
 
 
 def bytes_of(amount: str | int) -> int:
-    """How many bytes ``"512MB"``, ``"1.5GiB"`` or a plain number are.
+    """Return the number of bytes for ``"512MB"``, ``"1.5GiB"`` or a plain number.
 
     Raises:
-        ValueError: not an amount; says how to write one.
+        ValueError: It is not an amount. The message says how to write one.
     """
     match = _PATTERN.fullmatch(str(amount))
     factor = _BY_LOWER.get(match[2].lower()) if match else None
@@ -35,7 +35,7 @@ def bytes_of(amount: str | int) -> int:
 
 
 def worker_limit(amount: str | int) -> int:
-    """How many bytes a worker process may hold; 0 for no limit.
+    """Parse the memory limit of a worker process, in bytes. 0 means no limit.
 
     Raises:
         ValueError: not an amount, or less than a worker needs to start.

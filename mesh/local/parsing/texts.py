@@ -1,8 +1,8 @@
-"""Text, JSON and TOML as people save and type them, read in one way for all who take any.
+"""Reads the text, JSON and TOML that users save or type, in the same way for all callers.
 
-A text is in UTF-8, unless its first bytes show UTF-16 or UTF-32. The standard library tells
-which, and no other encoding is tried. Of JSON, what parsers read differently is refused: a key that
-comes twice in one object, and numbers that are none. Whatever is refused is a ValueError of one
+A text is in UTF-8, unless its first bytes show UTF-16 or UTF-32. The standard library detects
+which, and no other encoding is tried. JSON that parsers would read differently is refused: a key
+that occurs twice in one object, and NaN or infinite numbers. Every refusal is a ValueError of one
 line, which says where, why, and what to write instead.
 """
 
@@ -21,11 +21,12 @@ from mesh.definitions.limits import LOCAL_MESSAGE_LIMIT
 from mesh.definitions.quantities import size_text
 
 TEXT_LIMIT = LOCAL_MESSAGE_LIMIT
-"""Bytes of one text that somebody gives; what is longer fits no message."""
+"""The most bytes of one input text. A longer one would not fit into a message."""
 SHOWN = 60
-"""Characters of a text that are quoted in what is wrong with it."""
+"""The most characters of a text that an error message quotes."""
 LITERAL_LIMIT = 10_000
-"""Characters of a text that is tried as Python, to say how it is written in JSON."""
+"""The most characters of a text that is parsed as a Python literal, in order to suggest its
+JSON."""
 _INVALID, _MARK_INVALID = "\udcff", "mesh.mark-invalid"
 """A character that no valid text has, and the error handler that puts it for invalid bytes."""
 codecs.register_error(_MARK_INVALID, lambda error: (_INVALID, cast(UnicodeDecodeError, error).end))
@@ -34,7 +35,7 @@ _CURLY = "“”„‟«»‘’‚‛"  # noqa: RUF001  # they are what this is
 _DECIMAL_COMMA = re.compile(r"\s*([+-]?[0-9]+),([0-9]+)\s*")
 _LONG_NUMBER = re.compile(r"[0-9_]{4301}")
 _DEEP = re.compile(r"(?:[\[{]\s*){129}")
-"""More levels than a value may have."""
+"""Matches more levels of nesting than a value may have."""
 
 
 class NotText(ValueError):
@@ -46,10 +47,10 @@ class NotText(ValueError):
 
 
 def read_at_most(file: BinaryIO, limit: int = TEXT_LIMIT) -> bytes:
-    """All of a file that ends within a limit.
+    """Return the whole contents of a file, provided that it has at most `limit` bytes.
 
     Raises:
-        ValueError: it is longer.
+        ValueError: The file is longer.
     """
     data = file.read(limit + 1)
     if len(data) > limit:
@@ -58,10 +59,10 @@ def read_at_most(file: BinaryIO, limit: int = TEXT_LIMIT) -> bytes:
 
 
 def text_of(data: bytes) -> str:
-    """The text that somebody saved, without its byte-order mark.
+    """Decode the bytes of a text file, and drop its byte-order mark.
 
     Raises:
-        NotText: it is not valid.
+        NotText: The bytes are not valid in the detected encoding.
     """
     try:
         return data.decode(json.detect_encoding(data))
@@ -71,7 +72,7 @@ def text_of(data: bytes) -> str:
 
 
 def lines_of(file: io.BufferedReader, size: int) -> Generator[tuple[int, str], None, None]:
-    """The same text for a pipe or a file of any length, as numbered lines. The file stays open.
+    """Decode a pipe or file of any length like `text_of`, into numbered lines. It stays open.
 
     A line of more than `size` characters comes in pieces, which have the same number.
 
@@ -91,11 +92,11 @@ def lines_of(file: io.BufferedReader, size: int) -> Generator[tuple[int, str], N
 
 
 def parse_json(text: str, other: json.JSONDecoder | None = None) -> Any:
-    """Any JSON value, as `decoder` or an `other` one reads it.
+    """Parse a JSON value with `decoder`, or with the decoder `other` if that is given.
 
     Raises:
-        ValueError: it is none, holds a key twice or a number that is none, or is nested
-            deeper than anything can travel.
+        ValueError: The text is not JSON, has a duplicate key or a number that is not finite, or is
+            nested too deeply.
     """
     try:
         return (other or decoder).decode(text)
@@ -107,10 +108,10 @@ def parse_json(text: str, other: json.JSONDecoder | None = None) -> Any:
 
 
 def parse_toml(data: bytes) -> dict[str, Any]:
-    """What a TOML file says.
+    """Parse the bytes of a TOML file.
 
     Raises:
-        ValueError: it is none.
+        ValueError: They are not valid TOML.
     """
     import tomllib
 
@@ -122,7 +123,7 @@ def parse_toml(data: bytes) -> dict[str, Any]:
 
 
 def cause(text: str, error: json.JSONDecodeError) -> str:
-    """Why a text is no JSON, by the name of what people do, and what to write instead."""
+    """Explain why a text is not JSON, by naming the common mistake and what to write instead."""
     if error.msg.startswith("Illegal trailing comma"):
         # Since Python 3.13, the error points at the comma instead of the bracket.
         bracket = len(text) - len(text[error.pos + 1 :].lstrip())
@@ -160,7 +161,7 @@ def cause(text: str, error: json.JSONDecodeError) -> str:
 
 
 def _in_json(text: str) -> str:
-    """The JSON of a value that is written as Python writes it; "" where it is none."""
+    """Return the JSON for a Python literal, or "" for other text or if the JSON is long."""
     if len(text) > LITERAL_LIMIT:
         return ""
     try:
@@ -174,7 +175,7 @@ def _in_json(text: str) -> str:
 
 
 def _beyond(text: str, error: Exception) -> str:
-    """What is wrong with a text of which the parser alone knows no place."""
+    """Describe a parser's error that has no position, and add its line if that can be found."""
     if isinstance(error, RecursionError):
         return _located(text, _DEEP) + "nested too deep"
     if str(error).startswith("Exceeds the limit"):
@@ -188,12 +189,12 @@ def _located(text: str, place: re.Pattern[str]) -> str:
 
 
 def folded(text: str) -> str:
-    """A text for comparisons in which neither case nor the encoding of accents counts."""
+    """Normalise a text for comparisons that ignore case and the encoding of accents."""
     return text.lower() if text.isascii() else unicodedata.normalize("NFC", text.casefold())
 
 
 def shortened(text: str) -> str:
-    """The beginning of a text, for a line that quotes it."""
+    """Shorten a text to `SHOWN` characters, for quoting it in an error message."""
     return text if len(text) <= SHOWN else f"{text[:SHOWN]}…"
 
 
@@ -218,4 +219,5 @@ def _constant(word: str) -> None:
 
 
 decoder = json.JSONDecoder(object_pairs_hook=_object, parse_float=_float, parse_constant=_constant)
-"""Raises ValueError for what `parse_json` refuses; for those that take a text value by value."""
+"""The JSON decoder that refuses what `parse_json` refuses, for callers that parse a text value by
+value."""

@@ -15,7 +15,7 @@ from mesh.local.requests.board_requests import PAGE, BoardAsked, entry_of, page_
 from mesh.local.requests.update_requests import UpdateAsked
 
 EXPLAINED = 100
-"""So many entries are read to find out why a filter has selected nothing."""
+"""How many entries are read to find out why a filter has selected nothing."""
 NOTHING_NAMED = (
     'say which entries to delete, with a prefix such as "users/7/" or with a filter: without '
     "either, that would be the whole blackboard"
@@ -31,11 +31,11 @@ class MissedText(UserWarning):
 
 
 class Probe(BoardAsked, frozen=True):
-    """A request that only serves a hint. A run without `Rule.PROBES` leaves it out."""
+    """A request that is only made to compute advice. A run without `Rule.PROBES` leaves it out."""
 
 
 class Portion(NamedTuple):
-    """What one request has listed, and the key after which to go on, or None at the end."""
+    """One page of a listing, and the key after which to continue, or None after the last page."""
 
     found: list[Any]
     after: str | None
@@ -61,7 +61,7 @@ def portion_asked(
 
 
 def doomed_asked(prefix: str, after: str, where: Mapping[str, Any] | None) -> BoardAsked:
-    """Returns the request for the next keys to delete. No workflow gets to record their values.
+    """Returns the request for the next keys to delete, without values for a workflow to record.
 
     Its answer is a `Portion`, and the keys of which only some items pass the filter.
 
@@ -102,7 +102,7 @@ def deletion_asked(keys: list[str], where: Mapping[str, Any] | None) -> BoardAsk
 
 
 def portion_name(asked: BoardAsked) -> str:
-    """Returns what tells a request of `delete_many` or `update` from its others, or ""."""
+    """Returns a name that is unique among the requests of a `delete_many` or `update`, or ""."""
     if isinstance(asked, UpdateAsked):
         return asked.portion
     arguments = asked.arguments
@@ -124,7 +124,7 @@ def probe_asked(prefix: str) -> Probe:
 
 
 def explanation_asked(prefix: str, where: Mapping[str, Any] | None) -> Probe:
-    """Returns the request for advice on a filter. No workflow gets to record the values."""
+    """Returns the request for advice on a filter, without values for a workflow to record."""
     arguments = page_asked(prefix, "", EXPLAINED).arguments
     arguments |= {"where": plain(parse(where)), "keys_only": True, "explain": True}
     return Probe("board.scan", arguments, lambda it: isinstance(it, dict) and it.get("hint"))

@@ -31,9 +31,9 @@ from mesh.local.verbs.data import ADDING_ACTIONS
 T = TypeVar("T")
 
 PAGE = 1000
-"""Entries asked for at once."""
+"""The most entries that one request asks for."""
 BATCH_EDITS, BATCH_BYTES = 1000, 1024 * 1024
-"""About what one request has when many entries are written."""
+"""The approximate number of edits and bytes per request when many entries are written."""
 WAIT_S = 10.0
 """How long a peer is asked to wait for changes, before it is asked again."""
 MICRO = 1_000_000
@@ -42,7 +42,7 @@ EVENTS_PAGE = 500
 ROWS = 10_000
 SECONDS = 5.0
 DEPOSIT_MOST = 9_007_199_254
-"""What the blackboard takes at once, in whole units."""
+"""The largest amount that one deposit can add to a pheromone, in whole units."""
 _TYPED = msgspec.structs.replace(SHARED, has_zones=True)
 
 
@@ -157,7 +157,7 @@ class Answer(msgspec.Struct, frozen=True):
         is_cut: Whether rows were left out because the query returned more than its `limit`.
         silent: Empty, because a query that lacks the tasks of a peer is refused.
         left: With `everywhere`, the number of older tasks that were left out of those views.
-        unavailable: Empty, because so is one that lacks those of a partition.
+        unavailable: Empty, because a query that lacks the tasks of a partition is refused.
     """
 
     columns: list[str]
@@ -182,7 +182,7 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class _PartialAnswer(Answer, frozen=True):
-    """A further field of `Answer` would change the fingerprints of recorded calls that pass one."""
+    """An `Answer` that is partial. A new field would change the fingerprints of recorded calls."""
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
@@ -209,11 +209,11 @@ Parameters = Sequence[Any] | Mapping[str, Any]
 
 
 class Unstated(NamedTuple):
-    """What a put leaves open, which a reaction's write-back then takes from its entry.
+    """The options that a put omits, which a reaction's write-back then takes from its entry.
 
     Attributes:
-        expiry: It says nothing of the expiry. If there is one, a write-back is refused.
-        record: The class of a value that is no dict or list. It says nothing of other fields.
+        expiry: The put sets no expiry. If the entry has one, a write-back is refused.
+        record: The class of a value that is not a dict or list. Such a put omits other fields.
         schema: The type of the view through which it is written.
     """
 
@@ -368,7 +368,7 @@ def status_asked() -> BoardAsked:
 
 
 def mark_asked(key: str) -> BoardAsked:
-    """Returns the request for what is left of a key's deposits, which is 0.0 without any."""
+    """Returns the request for a pheromone's current strength, which is 0.0 if it is absent."""
 
     def left(answer: Any) -> float:
         if answer is None:
@@ -385,7 +385,7 @@ def mark_asked(key: str) -> BoardAsked:
 
 
 Page = tuple[list[Entry], bool]
-"""Some entries, and whether there are more."""
+"""A page of entries, and whether more follow."""
 
 
 def page_asked(prefix: str, after: str, limit: int, embeddings: bool = False) -> BoardAsked:
@@ -680,7 +680,10 @@ class Edits:
 
 
 def restoring(entries: Iterable[Entry]) -> Iterator[tuple[Edits, int]]:
-    """Requests that write many entries, and how many each does; only large ones are split."""
+    """Yields the batches of edits that restore entries, each with its number of entries.
+
+    Only a large entry is split across batches.
+    """
     edits, size, count = Edits(), 0, 0
     for entry in entries:
         edits.restore(entry)
@@ -703,7 +706,7 @@ def checked(value: T, schema: type[T] | None) -> Any:
     """Returns the plain data to write, from which a reader of the type gets the same value.
 
     Raises:
-        TypeError: it is not of the type, or would arrive changed.
+        TypeError: The value is not of the type, or would arrive changed.
     """
     if schema is None:
         return value
@@ -723,7 +726,7 @@ def typed(entry: Entry, schema: type[T] | None) -> T:
     """Converts an entry's value to a type.
 
     Raises:
-        msgspec.ValidationError: it is none.
+        msgspec.ValidationError: The value does not match the type.
     """
     if schema is None:
         found: T = entry.value

@@ -14,12 +14,12 @@ from unicodedata import normalize
 from mesh.local.requests.task_search import MeshList
 
 TASKS_LIMIT = 1000
-"""A trace is made of this many of a chain's newest tasks."""
+"""The most tasks of a chain that a trace is made of. It takes the newest."""
 CUT_SHORT = f"only the newest tasks of this chain are shown, at most {TASKS_LIMIT:,}"
 
 Row = dict[str, Any]
 Target = tuple[str, str]
-"""``("entry", key)`` or ``("topic", name)``."""
+"""Something that a run writes to: ``("entry", key)`` or ``("topic", name)``."""
 
 
 class ChainTrace(MeshList):

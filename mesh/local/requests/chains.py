@@ -16,7 +16,7 @@ from mesh.local.requests.board_requests import BoardAsked, Edits
 POST, WAIT, CANCEL = "chain.post", "chain.wait", "chain.cancel"
 CHAIN_ID = "[0-9a-f]{32}"
 KEY_LIMIT = 256
-"""The characters in the key of a post."""
+"""The most characters in the idempotency key of a post."""
 CANCEL_S = 60.0
 """How long a cancel waits for the running tasks by default."""
 
@@ -40,7 +40,7 @@ class PendingWork(msgspec.Struct, frozen=True, kw_only=True):
     task: str = ""
 
     def __str__(self) -> str:
-        """Describes it in one line."""
+        """Describes the pending work in one line."""
         return _described(self.name, self.key, self.task, self.why)
 
 
@@ -63,7 +63,7 @@ class FailedWork(msgspec.Struct, frozen=True, kw_only=True):
     task: str = ""
 
     def __str__(self) -> str:
-        """Describes it in one line."""
+        """Describes the failure in one line."""
         error = ": ".join(filter(None, (self.kind, self.why)))
         return _described(self.name, self.key, self.task, error)
 
@@ -137,7 +137,7 @@ class ChainReport(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_complete(self) -> bool:
-        """Whether it is ``done``, and the entries in `written` are its whole result.
+        """Whether the chain is ``done``, and the entries in `written` are its whole result.
 
         A chain is also ``done`` if one of its entries was replaced, deleted or missed before it
         was handled, or if some of its work is `incomplete`.
@@ -234,12 +234,12 @@ def report_of(answer: Any) -> ChainReport:
 
 
 def cancel_asked(chain: str, wait_ms: int | None) -> BoardAsked:
-    """Returns the request that cancels a chain, and waits for it in the same way."""
+    """Returns the request that cancels a chain, and waits up to `wait_ms` for its report."""
     return BoardAsked(CANCEL, {"chain": chain, "wait_ms": wait_ms}, report_of)
 
 
 UNDECIDED = "Undecided"
-"""The refusal of an erasure that would lose the way to the runs that it leaves."""
+"""The kind of refusal for an erasure after which the runs that it leaves could not be found."""
 
 
 def why_undecided(

@@ -1,4 +1,4 @@
-"""Embeddings: vectors as they travel, and what makes one of a text.
+"""Encodes embedding vectors, and finds the function that turns a text into one.
 
 Text is searched by the vector that an embedder makes of it: a Python callable from
 text to numbers, given with the call or named once by ``MESH_EMBEDDER``.
@@ -18,19 +18,20 @@ from typing import Any
 from mesh.local.errors import Refused
 
 EMBEDDER = "MESH_EMBEDDER"
-"""The environment variable: ``package.module:function`` or ``path/to/file.py:function``."""
+"""The environment variable that names the embedder, as ``package.module:function`` or
+``path/to/file.py:function``."""
 
 Vector = Iterable[float] | bytes
 """An embedding: numbers, or float32 little-endian."""
 Embedder = Callable[[str], Any]
-"""From text to its vector: numbers, or float32 little-endian; or to a promise of it."""
+"""A function that returns a text's `Vector`, or an awaitable of it."""
 
 
 def packed(vector: Vector) -> bytes:
-    """An embedding as it travels: float32, little-endian.
+    """Encode an embedding as it is sent: float32, little-endian.
 
     Raises:
-        TypeError: it is none.
+        TypeError: The value is not a vector.
     """
     if isinstance(vector, bytes):
         return vector
@@ -45,7 +46,7 @@ def packed(vector: Vector) -> bytes:
 
 
 def unpacked(vector: bytes) -> list[float]:
-    """The numbers of an embedding that travelled."""
+    """Decode an embedding from its float32 bytes."""
     numbers = array("f", vector)
     if sys.byteorder == "big":
         numbers.byteswap()
@@ -54,10 +55,10 @@ def unpacked(vector: bytes) -> list[float]:
 
 @lru_cache(maxsize=8)
 def load_embedder(target: str) -> Embedder:
-    """The callable that a name means.
+    """Import the embedder that ``package.module:function`` or ``file.py:function`` names.
 
     Raises:
-        Refused: NoEmbedder: there is none of this name.
+        Refused: NoEmbedder: the function cannot be imported.
     """
     place, _, name = target.rpartition(":")
     try:
@@ -77,10 +78,10 @@ def load_embedder(target: str) -> Embedder:
 
 
 def embedder_of(given: Embedder | None) -> Embedder:
-    """The embedder of a call.
+    """Return the given embedder, or else the one that ``MESH_EMBEDDER`` names.
 
     Raises:
-        Refused: NoEmbedder: none was given, none is configured.
+        Refused: NoEmbedder: no embedder was given or configured.
     """
     if given is not None:
         return given
@@ -96,10 +97,10 @@ def embedder_of(given: Embedder | None) -> Embedder:
 
 
 def vector_of(wanted: Vector | str, embed: Embedder | None) -> Vector:
-    """What a search compares: a vector as it is, a text as its embedder has it.
+    """Return the vector to search for: the given vector, or the embedding of a text.
 
     Raises:
-        Refused: NoEmbedder: as of `embedder_of`.
+        Refused: NoEmbedder: as for `embedder_of`.
     """
     vector: Vector = embedder_of(embed)(wanted) if isinstance(wanted, str) else wanted
     return vector

@@ -1,4 +1,4 @@
-"""What the rows of the verb ``partitions`` say about the mesh, and about each of its peers."""
+"""Summarises the answer to the request ``partitions``, for the mesh and for each of its peers."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ AWAY = frozenset({"down", "dead", "left", "paused", "revoked"})
 """The states of a peer that leads nothing."""
 WAIT_S = 2.0
 ANSWER_S = 2.0
-"""What the peer that is asked may take beyond its own waiting."""
+"""How much longer than its own waits the peer may take to answer."""
 
 Row = dict[str, Any]
 

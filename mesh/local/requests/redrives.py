@@ -1,4 +1,4 @@
-"""What a client needs to repeat a redrive whose answer was lost."""
+"""Lets a client safely repeat a redrive whose answer was lost."""
 
 import os
 from typing import Any
@@ -10,7 +10,7 @@ def with_nonce(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def after_lost_answer(answer: dict[str, Any]) -> dict[str, Any]:
-    """Return the answer to a repeated redrive, whose refusals say nothing of the earlier try."""
+    """Mark the refusals in a repeated redrive's answer, as the earlier try may have worked."""
     doubt = "an earlier try got no answer, and may have redriven it"
     refused = [
         {**each, "reason": f"{each['reason']}; {doubt}", "outcome_unknown": True}

@@ -1,4 +1,4 @@
-"""Reads a task's stream from any position, and takes back only the parts that have changed.
+"""Reads a task's stream from any position, and rewinds only over the parts that have changed.
 
 A position is a number of parts and a digest of those parts, so it does not depend on a peer or an
 attempt. The reader always fetches the stream from its start, to compare it with that digest.
@@ -72,7 +72,7 @@ class ResumingReader(Cursor):
     """Turns a peer's answers and the task's result into parts and rewinds."""
 
     def __init__(self, task: str, read: ReadValue | None, start: int | str) -> None:
-        """Takes the task, what makes its result typed, and a part number or position."""
+        """`read` converts the result to its type. `start` is a part number or a position."""
         super().__init__(task, read)
         self._start, self._expected = parse_start(start)
         self._held: list[Any] | None = [] if self._start else None
@@ -81,7 +81,7 @@ class ResumingReader(Cursor):
         """For each N up to the number of parts that the caller has, the digest of the first N."""
 
     def take(self, told: dict[str, Any] | None) -> list[StreamEvent]:
-        """Returns the events that follow from an answer."""
+        """Returns the parts and rewinds that follow from a peer's answer."""
         self.advance(told)
         if told is None:
             # The stream has paused before the caller's position, perhaps for days.

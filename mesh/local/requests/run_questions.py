@@ -11,7 +11,7 @@ from mesh.local.requests.trace_facts import JOURNAL_STEPS
 RUN_LIMIT = 1000
 """How many tasks of one run are searched for their questions."""
 FOR_OTHERS = "an answer from somebody else"
-"""What a run waits for, to a token that does not see its question."""
+"""The text that says what a run waits for, if the caller's token may not see the question."""
 
 
 async def questions_of(

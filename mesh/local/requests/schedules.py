@@ -1,4 +1,7 @@
-"""Schedules as clients ask for them, and as they are shown: each is a task of `SCHEDULE`."""
+"""Builds the requests about schedules, and the rows that show them.
+
+Each schedule is a task of the skill `SCHEDULE`.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +13,7 @@ from mesh.local.options import Options, SkillLike, milliseconds, typed
 
 SCHEDULE = "mesh.schedule"
 LISTED = {"states": ["scheduling"], "limit": 10_000, "everywhere": True}
-"""What the verb ``tasks`` is asked for all of them."""
+"""The arguments of the request ``tasks`` that lists all schedules."""
 NAME_LIMIT = 128
 MISSED = ("once", "all", "skip")
 OVERLAPS = ("allow", "skip", "queue")
@@ -26,10 +29,10 @@ def schedule_input(
     missed: str,
     overlap: str,
 ) -> dict[str, Any]:
-    """The input of a schedule whose tasks have these options.
+    """Return the input of the task for a new schedule, whose runs get these options.
 
     Raises:
-        TypeError, ValueError: something of it makes no sense.
+        TypeError, ValueError: An argument is not valid.
     """
     if len(typed("name", name, str)) > NAME_LIMIT:
         raise ValueError(f"the name of a schedule can have at most {NAME_LIMIT} characters")
@@ -48,10 +51,10 @@ def schedule_changes(
     options: Options,
     **timing: str | None,
 ) -> dict[str, Any]:
-    """The fields that an edit replaces: what is not None, and the options that were set.
+    """Return the fields that an edit replaces: the arguments and options that were set.
 
     Raises:
-        TypeError, ValueError: one of them makes no sense, or there are none.
+        TypeError, ValueError: An argument is not valid, or the edit changes nothing.
     """
     changes = _checked(**{name: value for name, value in timing.items() if value is not None})
     unset = _option_fields(Options())
@@ -104,7 +107,7 @@ def _option_fields(options: Options) -> dict[str, Any]:
 
 
 def schedule_row(task: Mapping[str, Any]) -> dict[str, Any]:
-    """A schedule, from what is told of its task."""
+    """Return the row that describes a schedule, given the row of its task."""
     of_task = {key: task[key] for key in ("task", "custodian", "copies", "waits_for")}
     row = {"paused": False, "queued": 0, "skipped": 0, **task["schedule"]}
     for key, otherwise in (("overlap", "allow"), ("version", None), ("last_task", None)):

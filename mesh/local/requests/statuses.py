@@ -23,7 +23,7 @@ def ask_brief_status(socket: Path, timeout_s: float) -> Status:
 
 
 class Statuses:
-    """One round of questions. Loads and clocks of members are those that the first peer gave."""
+    """One round of status requests. Members' loads and clocks are as the first peer gave them."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s

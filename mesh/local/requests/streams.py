@@ -18,7 +18,8 @@ from mesh.local.values.repairs import may_hold_zones, without_zones
 PARTS = "parts"
 """The verb that waits for the next parts of a task."""
 STORED_TAKE = 1 << 32
-"""The take in an answer whose parts come from the task's leader, not from a running attempt."""
+"""The value of ``take`` in an answer whose parts come from the task's leader, and not from a
+running attempt."""
 
 
 class Restart(msgspec.Struct, frozen=True):
@@ -41,14 +42,14 @@ def _untyped(plain: Any) -> Any:
 
 
 class Cursor:
-    """Which parts a reader asks for next, and where.
+    """A reader's position in a stream: which parts it asks for next, and from which source.
 
     Attributes:
         wanted: The arguments of `PARTS`.
     """
 
     def __init__(self, task: str, read: ReadValue | None) -> None:
-        """Takes the task, and what makes its result typed."""
+        """`read` converts the task's result to its type."""
         self._read: ReadValue = partial(_typed, read) if read else _untyped
         self.wanted = {"task": task, "source": "", "attempt": 0, "take": 0, "count": 0}
 
@@ -72,10 +73,11 @@ class StreamReader(Cursor):
     def __init__(self, task: str, read: ReadValue | None) -> None:
         super().__init__(task, read)
         self._given: list[bytes] = []
-        """Encoded, for the reader may change what it was given."""
+        """The parts that the caller has been given. They are kept encoded, because the caller may
+        change them."""
 
     def take(self, told: dict[str, Any] | None) -> list[Any]:
-        """What is new in an answer."""
+        """Return the new parts in a peer's answer, after a `Restart` if earlier ones changed."""
         self.advance(told)
         if told is None:
             return []
@@ -87,7 +89,7 @@ class StreamReader(Cursor):
         return self._again([*before, *parts])
 
     def end(self, result: Any) -> list[Any]:
-        """What is left of the plain result; one that is no list is the only part."""
+        """Return the result's parts that were not streamed yet. A non-list result is one part."""
         if not isinstance(result, list):
             return [*self._again([]), self._read(result)]
         if len(result) >= len(self._given) and self._agrees(0, result):

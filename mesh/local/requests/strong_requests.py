@@ -108,7 +108,7 @@ def transaction_asked(
     reads: Iterable[str],
     held: Iterable[Grant],
 ) -> BoardAsked:
-    """Checks and writes, all of it or nothing: a `Transaction`."""
+    """Returns the request for atomic checks, reads and writes, which gives a `Transaction`."""
     action = {
         "do": "transact",
         "checks": _plain(checks),
@@ -124,7 +124,7 @@ def _plain(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def swap_asked(key: str, expected: Any, value: Any) -> BoardAsked:
-    """Writes a value where the key holds the expected one; whether it did."""
+    """Returns the request for a compare-and-set, which gives whether the value was written."""
     asked = transaction_asked({key: expected}, {key: value}, (), ())
     return msgspec.structs.replace(asked, read=lambda answer: _has_room(answer[0])["done"])
 
@@ -159,7 +159,7 @@ def renewal_asked(grant: Grant, ttl: Duration | None) -> BoardAsked:
 
 
 def release_asked(grant: Grant) -> BoardAsked:
-    """Gives a lease back; False where it had ended."""
+    """Returns the request to release a lease, which gives False if it had already ended."""
     action = {"do": "release", "name": grant.name, "token": grant.token}
     return _asked(action, lambda told: bool(told["done"]))
 

@@ -13,11 +13,11 @@ FIELD = "transcript"
 """The field that marks a logged line as part of a command's transcript."""
 SEARCH = "events.search"
 PAGES_LIMIT = 256
-"""The pages that one reading takes from one peer. Two full event files need fewer."""
+"""The most pages that one reading takes from one peer. Two full event files need fewer."""
 
 
 class TaskLog:
-    """The lines of one task that have been read so far. Its user sends the requests.
+    """The log lines of one task that have been read so far. The caller sends the requests.
 
     Attributes:
         events: The ``agent.log`` events, in the order of the attempts.
@@ -49,7 +49,7 @@ def _event_of(line: bytes) -> Event | None:
 
 
 def peers_of(task: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the names by id of the members that ran a task, given as `mesh why` has it."""
+    """Return the names, by id, of the members that ran a task. `task` is from ``why``."""
     names = {attempt["peer"] for attempt in task["history"]}
     return {member["id"]: member["name"] for member in members if member["name"] in names}
 

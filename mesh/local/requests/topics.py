@@ -1,4 +1,4 @@
-"""Events as clients and handlers publish them."""
+"""Validates and encodes the events that clients and handlers publish."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -64,7 +64,7 @@ def _label(what: str, given: str | int) -> str:
 
 
 def batches_of(events: Sequence[dict[str, Any]]) -> Iterator[Sequence[dict[str, Any]]]:
-    """Splits events into what fits into one request each."""
+    """Splits events into batches that each fit into one request."""
     first = size = 0
     for index, event in enumerate(events):
         if index - first == BATCH_EVENTS or size + len(event["data"]) > BATCH_BYTES:
@@ -78,6 +78,6 @@ def batches_of(events: Sequence[dict[str, Any]]) -> Iterator[Sequence[dict[str, 
 def receipts_of(
     topic: str, events: Sequence[dict[str, Any]], answer: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Returns what a publisher is told about each event of a request."""
+    """Returns the topic, id and offset of each event that a request has published."""
     pairs = zip(events, answer["offsets"], strict=True)
     return [{"topic": topic, "id": event["id"], "offset": offset} for event, offset in pairs]

@@ -63,7 +63,7 @@ def is_masked(value: Any) -> bool:
 
 
 def on_the_board(told: Row, chain: str, writer: str | None) -> Row:
-    """Return an entry's present value, with what it is to a chain as its ``source``.
+    """Return an entry's present value, with a ``source`` that says if the chain wrote it.
 
     Args:
         told: The answer to ``board.chain`` with ``with_write``.
@@ -109,7 +109,7 @@ def placement_of(task: Row) -> Row:
 
 
 def _auction(award: Row) -> Row:
-    """Each agent is shown with its best bid. Its other hosts only compete to serve it."""
+    """Summarise an auction with each agent's best bid. Its other hosts only compete to serve it."""
     bids = award["bids"]
     named = {place for agent in award["agents"] for place in agent["bids"]}
     groups = [(it["agent"], it["bids"]) for it in award["agents"]]
@@ -125,7 +125,7 @@ def _auction(award: Row) -> Row:
 
 
 def places_of_votes(task: Row) -> list[str]:
-    """Return the places of the steps that may be votes. A step of the user's can have that name."""
+    """Return the places of the steps called ``decide``, which are votes or a user's own steps."""
     steps = task.get("journal", ())
     return [it["place"] for it in steps if (it["kind"], it["label"]) == ("note", "decide")]
 

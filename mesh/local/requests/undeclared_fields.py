@@ -28,7 +28,7 @@ def with_undeclared(written: Any, entry: Entry, kind: type, is_view: bool) -> An
 
 
 def shown_by(kind: type, entry: Entry, is_view: bool = False) -> Any:
-    """Return what a type shows of a marked entry, as plain data, or None if it does not fit."""
+    """Return the part of a marked entry that a type declares, or None if it does not fit."""
     try:
         given: Any = typed(replace(entry, value=kept_types.given(entry.value)), kind)
         return made_plain(checked(given, kind) if is_view else given, SHARED)

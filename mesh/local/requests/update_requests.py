@@ -31,13 +31,13 @@ class Begun(NamedTuple):
 
 
 class UpdateAsked(BoardAsked, frozen=True, kw_only=True):
-    """A request of an update. `portion` tells it from the others, if its step has a name."""
+    """A request of an update. `portion` distinguishes it from the others in a named step."""
 
     portion: str
 
 
 class Update:
-    """Makes the requests of one update, try by try."""
+    """Builds the requests of one update, for each of its tries."""
 
     def __init__(
         self,
@@ -163,10 +163,10 @@ def type_taken(function: Callable[[Any], Any]) -> Any:
 
 
 def applied(function: Callable[[Any], Any], value: Any) -> Any:
-    """Return what an update's function makes of a value.
+    """Call an update's function with a value, and return the result.
 
     Raises:
-        TypeError: It is a coroutine function.
+        TypeError: The function is a coroutine function.
     """
     if iscoroutine(new := function(value)):
         new.close()

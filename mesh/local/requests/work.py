@@ -1,4 +1,4 @@
-"""What a taker gets from a queue, and how a queue is declared."""
+"""The task that a taker gets from a queue, and the checks of a queue's declaration."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -63,7 +63,7 @@ def lease_ms_of(lease: Duration) -> int:
 
 
 def queue_terms(takers: str | Iterable[str], lease: Duration) -> dict[str, Any]:
-    """Returns who may take a queue's tasks and for how long, as its input schema says that.
+    """Returns a queue's takers and the length of its leases, as stored in its input schema.
 
     Raises:
         TypeError, ValueError: A taker or the lease is not valid.

@@ -1,1 +1,1 @@
-"""Converts between Python's typed values and the plain ones that travel."""
+"""Converts between Python's typed values and the plain values that are sent between processes."""

@@ -1,4 +1,4 @@
-"""Reads a function's annotations alike under every Python.
+"""Reads a function's annotations in the same way under every version of Python.
 
 Since Python 3.14 they are evaluated when they are read, so they may name what only a type checker
 imports. Such a name is treated as if it were in quotes.
@@ -23,7 +23,7 @@ if sys.version_info >= (3, 14):
 
 
 def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
-    """The annotations as they were written."""
+    """Returns a function's annotations as they were written, without evaluating strings."""
     return inspect.get_annotations(function, **_LAZY)
 
 
@@ -67,7 +67,7 @@ def wraps_handler(function: Callable[..., Any]) -> Callable[[Any], Callable[...,
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
-    """The parameters of its signature."""
+    """Returns the parameters of a function's signature."""
     options = {f"annotation_{name}": value for name, value in _LAZY.items()}
     return list(inspect.signature(function, **options).parameters.values())
 
@@ -102,7 +102,7 @@ def function_behind(call: Any) -> Any:
 
 
 def hint_of(function: Any, name: str) -> Any:
-    """Evaluates one annotation, whatever the others name. A missing one is `Any`.
+    """Evaluates one annotation, even if the others cannot be evaluated. A missing one is `Any`.
 
     Raises:
         Unresolved: It fails, even with the variables that the function has captured.

@@ -42,7 +42,7 @@ from mesh.local.values.shapes import (
 
 HINTS_REMEMBERED = 1024
 TYPED = Style(secrets="reveal", keeps_types=True, has_zones=True)
-"""For a reader that knows the type of the value."""
+"""The style for values whose reader knows their type."""
 
 
 class Converter:
@@ -90,7 +90,7 @@ class Converter:
 
         Raises:
             msgspec.ValidationError: the value does not fit; the message gives the place.
-            TypeError: values of the type cannot travel.
+            TypeError: values of the type cannot be serialised.
         """
         try:
             return self.exactly(plain)
@@ -201,7 +201,7 @@ def convert(plain: Any, kind: Any) -> Any:
 
     Raises:
         msgspec.ValidationError: the value does not fit the type; the message gives the place.
-        TypeError: values of that type cannot travel.
+        TypeError: values of that type cannot be serialised.
     """
     return converter_of(kind)(plain)
 
@@ -210,7 +210,7 @@ def read_sent(raw: msgspec.Raw, kind: Any = None) -> Any:
     """Decode an answer or a message, and convert it where a type is given.
 
     Raises:
-        msgspec.ValidationError, TypeError: as of `convert`.
+        msgspec.ValidationError, TypeError: as for `convert`.
     """
     value = decode_given(raw)
     if holds_zones(raw):
@@ -231,9 +231,9 @@ def _check_record(record: Any, plain: Any) -> None:
 
 
 GIVEN = msgspec.structs.replace(TYPED, check_record=_check_record)
-"""For inputs, whose sender does not know the type that they will be converted to."""
+"""The style for inputs, whose sender does not know the type that they will be converted to."""
 SENT = msgspec.structs.replace(GIVEN, is_native=True)
-"""For answers and messages; see `read_sent`."""
+"""The style for answers and messages; see `read_sent`."""
 
 
 # Unions that msgspec does not take.
@@ -297,6 +297,6 @@ def schema_of(kind: Any) -> dict[str, Any]:
     """The JSON Schema of the plain values that `convert` accepts for a type.
 
     Raises:
-        TypeError: values of that type cannot travel.
+        TypeError: values of that type cannot be serialised.
     """
     return lifted(msgspec.json.schema(with_choices(kind), schema_hook=schema_hook))

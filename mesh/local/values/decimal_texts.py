@@ -1,8 +1,8 @@
-"""What a run without `Rule.TYPED_VALUES` gets for a `Decimal` in the result of a call by name.
+"""Wraps the decimals in the result of a call by name, for runs without `Rule.TYPED_VALUES`.
 
-Its history has only the text, in which ``2 * price`` would be ``"19.9919.99"``. So the peer sends
-the schema of a result that has decimals, and the run wraps those texts in a `DecimalText`. Such a
-run may have compared one with a number, so its replay needs the same.
+Such a run's history has only a decimal's text, in which ``2 * price`` would be ``"19.9919.99"``. So
+the peer sends the schema of a result that has decimals, and the run wraps those texts in a
+`DecimalText`. Such a run may have compared one with a number, so its replay needs the same.
 """
 
 import json
@@ -44,7 +44,6 @@ class DecimalText(str):
         return (Decimal(self) if isinstance(other, Decimal | int | float) else str(self)) == other
 
     def __ne__(self, other: object) -> bool:
-        """The opposite of ``==``."""
         return not self == other
 
     def __reduce__(self) -> tuple[type[str], tuple[str]]:

@@ -1,4 +1,4 @@
-"""Compares a value with what a reader would make of it, to refuse one that would change.
+"""Compares a value with the one that a reader would get, and refuses it if they differ.
 
 A conversion that the type asks for is no change: a dict may become a dataclass, a tuple a list,
 and anything at a place without a type becomes plain. The messages name types and places, but
@@ -21,28 +21,29 @@ _REBUILT = (
     "its field is not written: make that code idempotent, or use a type without it"
 )
 _STATE = (str, int, float, bytes, type(None), datetime.date, list, tuple, dict, set, frozenset)
-"""Types of attributes beside the fields that are compared. Others may be locks or connections."""
+"""The types of the attributes that are compared besides a record's fields. Attributes of other
+types may be locks or connections."""
 
 
 class Changed(ValueError):
-    """A value would not arrive as it is.
+    """A value would be changed on its way to the reader.
 
     Attributes:
-        steps: its place, from the outside in.
+        steps: the path to the changed part, from the outside in.
     """
 
     def __init__(self, why: str) -> None:
-        """Takes the reason, without the place."""
+        """`why` is the reason, without the path."""
         super().__init__(why)
         self.steps: list[str] = []
 
     def told(self) -> str:
-        """The reason with the place."""
+        """Return the error's message, followed by the path of the changed part."""
         return f"{self} - at `${''.join(self.steps)}`"
 
 
 class Comparison:
-    """One comparison of what is sent with what would arrive.
+    """One comparison of a value that is sent with the value that would arrive.
 
     Attributes:
         skipped_post_init: a dict stands for a record with a ``__post_init__``, which has not run.
@@ -57,7 +58,7 @@ class Comparison:
         self.skipped_post_init = False
 
     def check(self, sent: Any, came: Any) -> None:
-        """Compare two values.
+        """Compare the value that is sent with the value that would arrive.
 
         Raises:
             Changed: they differ.

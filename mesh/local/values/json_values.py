@@ -1,4 +1,4 @@
-"""Values as JSON: the one rule for numbers that it has no word for.
+"""Writes values as JSON, with one rule for NaN and the infinities, which JSON lacks.
 
 Between Python programs NaN and the infinities travel as they are. Where a value is written as
 JSON, they are the texts of the protobuf JSON mapping: ``"NaN"``, ``"Infinity"``, ``"-Infinity"``.
@@ -16,11 +16,12 @@ from mesh.definitions.typed_values import text_of
 _encode_json = msgspec.json.Encoder(enc_hook=text_of).encode
 _encode = msgspec.msgpack.Encoder(enc_hook=text_of).encode
 _NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
-"""How such a number begins in MessagePack: an exponent of ones. A text never holds these bytes."""
+"""Matches the start of NaN or an infinity in MessagePack, whose exponent is all ones. A text never
+holds these bytes."""
 
 
 def json_ready(value: Any) -> Any:
-    """A plain value with a text for each number that JSON has no word for."""
+    """Return a plain value with a text in place of each NaN and infinity."""
     if isinstance(value, float):
         return value if math.isfinite(value) else _word(value)
     if isinstance(value, dict):
@@ -31,10 +32,10 @@ def json_ready(value: Any) -> Any:
 
 
 def json_bytes(value: Any, encode: Callable[[Any], bytes] = _encode_json) -> bytes:
-    """A plain value as JSON text, by that rule.
+    """Encode a plain value as JSON, with texts for NaN and the infinities.
 
     Raises:
-        TypeError, ValueError, OverflowError, RecursionError: it holds what cannot be written.
+        TypeError, ValueError, OverflowError, RecursionError: The value cannot be encoded.
     """
     text = encode(value)
     # The encoder writes null for them, so that most values are looked through no further.

@@ -52,9 +52,9 @@ def _decoder(hook: Callable[[int, memoryview], Any]) -> Callable[[Any], Any]:
 
 
 decode_given = _decoder(typed_values.typed_hook)
-"""Decodes a value that a program is given."""
+"""Decodes a value for a user's program, with its decimals, dates and other kept types."""
 decode_kept = _decoder(typed_values.marked_hook)
-"""Decodes a value that will be encoded again."""
+"""Decodes a value that will be encoded again, with its typed parts left marked."""
 _encode_unmarked = msgspec.msgpack.Encoder().encode
 
 
@@ -99,7 +99,7 @@ def has_marks(plain: Any) -> bool:
 
 
 def given(plain: Any) -> Any:
-    """Returns a marked value as a program is given it."""
+    """Returns a marked value with its real types restored, as a user's program gets it."""
     return _with_types(plain) if has_marks(plain) else plain
 
 

@@ -17,7 +17,7 @@ from mesh.local.values.shapes import Shape
 _SCALARS = frozenset((str, int, float, bool, type(None)))
 _BECOME_TEXT = tuple(CODES)
 LOST_LIMIT = 256
-"""How many such parts of one value are looked for."""
+"""The most parts with a lost type that are looked for in one value."""
 KEY_LIMIT, DEPTH_LIMIT = 64, 12
 """How much of its path a lost type keeps: characters of a key, and levels."""
 
@@ -30,7 +30,7 @@ class LostType(NamedTuple):
 
     Attributes:
         part: Its type and place, in words.
-        annotation: One that would keep its type.
+        annotation: An annotation that would keep its type.
         misleads: Code may compute or compare with what comes back, and get no error. That holds for
             numbers, dates and keys that become text, and for enums that differ from their values.
     """

@@ -1,13 +1,14 @@
-"""Makes values plain: only what JSON can say.
+"""Converts values to plain data, which consists only of JSON's types.
 
 Dataclasses, structs, dates, enums and the like become plain values, as
 `msgspec.to_builtins` has it, and so do pydantic's models; bytes become base64 text. Sets become
 sorted lists, so that a value has the same encoding in every process. A style may have decimals,
 dates, times, durations and integer keys marked, so that they keep their types (`kept_types`).
 
-What other libraries make becomes what it stands for: numpy's and pandas' scalars numbers, texts
-and dates, small arrays lists, what is missing null, paths text. Nothing is imported for it; they
-are known by what they have. The rest is refused with its place and its type.
+Values of other libraries are converted too. The scalars of numpy and pandas become numbers, texts
+and dates, small arrays become lists, missing values become null, and paths become text. Such values
+are recognised by their attributes, so no library is imported. Anything else is refused, and the
+error gives its path and its type.
 """
 
 import copy
@@ -31,9 +32,9 @@ from mesh.local.values.kept_types import CODES, KEEPS_TYPES, marked, marked_key
 from mesh.local.values.time_zones import check_time, datetime_text, is_text_of, native_datetime
 
 ARRAY_LIMIT = 100_000
-"""Items of an array that becomes a list; what is larger is for blobs."""
+"""The most items of an array that is converted to a list. Larger arrays belong in blobs."""
 MOMENTS = {"M": "datetime64[us]", "m": "timedelta64[us]"}
-"""Numpy's kinds of dates and durations, as those that Python has a type for."""
+"""For numpy's dates and durations, the dtypes that convert to Python's own types."""
 SECRET_MASK = "*" * 10
 """What pydantic writes in place of a secret."""
 _BINARY = (bytes, bytearray, memoryview, msgspec.Raw, msgspec.msgpack.Ext)
@@ -68,11 +69,11 @@ class Style(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def plain_of(value: Any, style: Style) -> Any:
-    """Make a value plain.
+    """Convert a value to plain data, in the given style.
 
     Raises:
-        TypeError: it holds something that cannot travel; the message gives the place.
-        Refused: it holds itself, or `Style.check_scalar` refuses a part of it.
+        TypeError: A part cannot be serialised. The message gives its path.
+        Refused: The value contains itself, or `Style.check_scalar` refuses a part of it.
     """
     if style.check_scalar is None:
         if type(value) in _SCALARS:
@@ -97,7 +98,7 @@ def plain_of(value: Any, style: Style) -> Any:
 
 
 class _Unfit(Exception):
-    """Something in a value cannot travel; gathers its place on the way out."""
+    """A part of a value cannot be serialised. The error collects its path as it propagates."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(error)
@@ -353,10 +354,10 @@ def _repaired_key(key: Any, dumped: str) -> Any:
 
 
 def _simplified(value: Any) -> Any:
-    """What a value of another library stands for; itself where that is not known here.
+    """Return the built-in equivalent of another library's value, or else the value itself.
 
     Raises:
-        TypeError: it cannot travel, and what would.
+        TypeError: The value cannot be serialised. The message says what to pass instead.
     """
     kind = type(value)
     if hasattr(kind, "dtype"):
@@ -400,11 +401,12 @@ _EXACT: tuple[tuple[type, Callable[[Any], Any]], ...] = (
         lambda span: datetime.timedelta(span.days, span.seconds, span.microseconds),
     ),
 )
-"""Types whose subclasses stand for the same, and how one becomes exactly that."""
+"""The types whose subclasses are treated like them, each with a function that converts to exactly
+that type."""
 
 
 def _of_array(value: Any) -> Any:
-    """An array, a series or a scalar of one, as Python has them."""
+    """Convert an array, a series or one of their scalars to Python's own types."""
     shape = getattr(value, "shape", ())
     if shape:
         _refuse_long(value, math.prod(shape))

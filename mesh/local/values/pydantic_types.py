@@ -1,7 +1,7 @@
 """Pydantic's models and secrets, and paths, as types of inputs and results.
 
-Models are known by the methods that they have: nothing is imported for it. These are the
-hooks that msgspec asks about types which it does not know itself.
+Models are recognised by their methods, so pydantic is not imported. These are the hooks that
+msgspec asks about types which it does not know itself.
 """
 
 import json
@@ -17,14 +17,15 @@ from mesh.local.values.shapes import accepted_keys, renamed_keys
 
 MARKED = "Field(json_schema_extra={'sensitive': True})"
 _WRONG_TYPE = ("_type", "is_instance_of")
-"""How the names of the errors end that a strict model gives for plain values."""
+"""The suffixes of the error types that a strict model raises for plain values."""
 
 
 def model_schema(kind: Any) -> dict[str, Any]:
-    """The JSON Schema of a model; what it refers to is in its own ``$defs`` (see `lifted`).
+    """Return a model's JSON Schema, with its definitions in its own ``$defs`` (see `lifted`).
 
     Raises:
-        TypeError: it is none, or a field of it is marked in a way that pydantic does not tell.
+        TypeError: The type is not a model, or a field is marked as sensitive in a way that pydantic
+            leaves out of the schema.
     """
     if _is_path(kind):
         return {"type": "string"}
@@ -51,7 +52,7 @@ def travel_schema(kind: Any) -> dict[str, Any]:
     """`model_schema` for values that the mesh wrote: with secrets marked, and both kinds of alias.
 
     Raises:
-        TypeError: as of `model_schema`.
+        TypeError: as for `model_schema`.
     """
     described = model_schema(kind)
     _mark_secrets(described)
@@ -65,7 +66,7 @@ def travel_schema(kind: Any) -> dict[str, Any]:
 
 
 def lifted(schema: dict[str, Any]) -> dict[str, Any]:
-    """The same schema, with the ``$defs`` of models in it where references look for them.
+    """Return a schema with its models' ``$defs`` moved to the top, where references expect them.
 
     Raises:
         TypeError: two models of different shapes have one name.
@@ -97,10 +98,10 @@ def _is_same_type(first: dict[str, Any], second: dict[str, Any]) -> bool:
 
 
 def read_model(kind: Any, value: Any) -> Any:
-    """A model from a plain value, or a path or a secret from text.
+    """Build a model from a plain value, or a path or a secret from text.
 
     Raises:
-        ValueError: it does not fit, and what about it.
+        ValueError: The value does not fit the type. The message says why.
     """
     if _is_path(kind) or _is_secret_text(kind):
         if not isinstance(value, str):
@@ -155,7 +156,7 @@ def _mark_secret(schema: dict[str, Any]) -> None:
 
 
 def _amend(model: Any, definition: dict[str, Any]) -> None:
-    """Make the definition of a model hold for what the model writes, too."""
+    """Extend a model's schema so that it also describes the data that the model writes."""
     properties, required = definition["properties"], definition.get("required", [])
     for name, field in model.model_fields.items():
         if _holds_generic_secret(field.annotation):

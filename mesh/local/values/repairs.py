@@ -23,7 +23,10 @@ holds_zones: Callable[[Any], object] = re.compile(re.escape(MARK)).search
 
 
 def may_hold_zones(plain: Any) -> bool:
-    """The same of a plain value. Encoding it is much quicker than walking through it."""
+    """Whether a plain value may hold a datetime with the name of its zone.
+
+    This encodes the value, which is much quicker than walking through it.
+    """
     try:
         return bool(holds_zones(msgspec.msgpack.encode(plain)))
     except (TypeError, ValueError, OverflowError):
@@ -76,10 +79,10 @@ class Repair(msgspec.Struct, frozen=True, kw_only=True):
     rebuild: Rebuild | None
 
     def of(self, plain: Any, shape: Shape, place: str = "$", *, is_in_model: bool = False) -> Any:
-        """The value as the converters need it.
+        """Return a plain value, repaired so that msgspec and pydantic can convert it to `shape`.
 
         Raises:
-            msgspec.ValidationError: it has the fields of a subclass.
+            msgspec.ValidationError: the value has the fields of a subclass.
         """
         if isinstance(plain, str):
             return zoned_datetime(plain) if datetime in shape.kinds else plain

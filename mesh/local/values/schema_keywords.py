@@ -5,7 +5,7 @@ import json
 NAMED = ("properties", "patternProperties", "dependentSchemas")
 """Keywords whose values are schemas by name."""
 DEFINITIONS = ("$defs", "definitions")
-"""The same for the schemas that references point to."""
+"""Keywords whose values are the named schemas that references point to."""
 NESTED = (
     "additionalProperties", "allOf", "anyOf", "contains", "contentSchema", "else", "if", "items",
     "not", "oneOf", "prefixItems", "propertyNames", "then", "unevaluatedItems",

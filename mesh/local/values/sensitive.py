@@ -13,7 +13,8 @@ import msgspec
 
 KEY = "sensitive"
 USABLE = "usable"
-"""Beside the mark of a `SecretStr`: it is masked, but a handler may put it into any result."""
+"""The keyword beside the mark of a `SecretStr`. Such a value is masked, but a handler may put it
+into any result."""
 MASK = "[sensitive]"
 Sensitive = msgspec.Meta(extra_json_schema={KEY: True})
 """Marks a value to be masked wherever it is shown: ``password: Annotated[str, Sensitive]``."""
@@ -22,14 +23,16 @@ InternalPayload = Annotated[str, msgspec.Meta(extra_json_schema={KEY: True, INTE
 """The encoded request or answer of a skill that only the mesh's own code calls. It is masked."""
 SCHEMA_DEPTH = 64
 VISITS_LIMIT = 200_000
-"""Places of a value looked at in one question; a schema that needs more marks all of it."""
+"""The most places of a value that one walk visits. If a schema needs more, the whole value counts
+as sensitive."""
 
 Seen = Callable[[str, Any, bool], Any]
-"""Is given the name of a marked place, its value, and whether it is marked as `USABLE`."""
+"""A callback that gets the name of a marked place, its value, and whether it is marked as
+`USABLE`."""
 
 
 def is_marked(schema: str) -> bool:
-    """Whether anything in a schema, as JSON text, is marked."""
+    """Whether a schema, given as JSON text, marks anything as sensitive."""
     return f'"{KEY}":true' in schema.replace(" ", "")
 
 
@@ -40,14 +43,14 @@ def is_internal(input_schema: Mapping[str, Any]) -> bool:
 
 
 class _TooMuch(Exception):
-    """A schema sends the search in circles."""
+    """A walk has exceeded `VISITS_LIMIT`, for example because the schema refers to itself."""
 
 
 class Marks:
-    """The marked places of one schema."""
+    """Finds and masks the parts of a value that one schema marks as sensitive."""
 
     def __init__(self, schema: str) -> None:
-        """Takes JSON text."""
+        """`schema` is a JSON Schema as text."""
         self._left = 0
         self._is_marked = is_marked(schema)
         self._schema = json.loads(schema)
@@ -56,11 +59,11 @@ class Marks:
         )
 
     def masked(self, value: Any) -> Any:
-        """A plain value, with `MASK` in place of each marked one."""
+        """Return a plain value with `MASK` in place of each sensitive part."""
         return self.replaced(value, lambda name, found, is_usable: MASK, MASK)
 
     def replaced(self, value: Any, see: Seen, if_too_large: Any) -> Any:
-        """A plain value, with what `see` returns in place of each marked one."""
+        """Return a plain value with the result of `see` in place of each marked part."""
         self._left = VISITS_LIMIT
         try:
             return self._walk(self._schema, value, "", see, 0)

@@ -31,7 +31,7 @@ class _AnyInstance(type):
 
 
 class Choice(metaclass=_AnyInstance):
-    """A subclass stands for a union that msgspec does not accept, so that it asks a hook."""
+    """The base of stand-ins for unions that msgspec rejects. It converts them through a hook."""
 
     members: ClassVar[tuple[Any, ...]]
 
@@ -77,7 +77,7 @@ def accepted_keys(model: Any, name: str) -> list[str]:
 
 
 def renamed_keys(kind: type) -> dict[str, str]:
-    """For the fields that a model writes under one key and reads from another: both keys."""
+    """Map the key under which a model writes a field to the key it reads, where those differ."""
     renamed = {}
     if is_model(kind):
         accepted = {name: accepted_keys(kind, name) for name in keys_of(kind) or ()}
@@ -113,7 +113,7 @@ def _filled(hint: Any, parameters: Iterable[Any], arguments: Iterable[Any]) -> A
 
 
 class Shape:
-    """What may be at one place. The places within a union merge those of its members.
+    """The types that a hint allows at one place in a value, merged across a union's members.
 
     Attributes:
         options: the types that the place may hold.
@@ -121,7 +121,7 @@ class Shape:
     """
 
     def __init__(self, hints: Iterable[Any], known: "dict[Any, Shape] | None" = None) -> None:
-        """Takes the hints of the place, and the shapes made so far for the same outermost hint."""
+        """`hints` are those of this place. `known` caches the shapes of one outermost hint."""
         self._hints = tuple(hints)
         self._known = {} if known is None else known
         self.options = [option for hint in self._hints for option in options_of(hint)]

@@ -13,7 +13,7 @@ from mesh.definitions.limits import UNDECODABLE
 
 MODEL, TOOL, NODE, AGENT, GRAPH = "model", "tool", "node", "agent", "graph"
 SCOPE_LIMIT = 12
-"""How deep agents, nodes and tools are nested in a view."""
+"""The most levels of nested agents, nodes and tools in a view."""
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 Amount = Annotated[float, msgspec.Meta(ge=0, le=2**53)]
 Scope = Annotated[tuple[tuple[str, str, int], ...], msgspec.Meta(max_length=SCOPE_LIMIT)]
@@ -24,7 +24,8 @@ class Operation(msgspec.Struct, array_like=True):
     """One request to a model, call of a tool, or execution of a graph's node.
 
     Attributes:
-        scope: What it is part of. That of a tool or a node ends with itself.
+        scope: The agents, graphs, nodes and tools around it. A tool or node is the last item of its
+            own scope.
         is_own: Whether it is the work of its step. Otherwise it only came before that step.
         ago_us: How long before the end of the step it began.
         clock: An id of its attempt, and its start in seconds on that attempt's clock. Unlike
@@ -55,7 +56,7 @@ class Operation(msgspec.Struct, array_like=True):
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True):
-    """Where a step stands and what it did. An integration has added one that `is_internal`."""
+    """A step's scope and operations. `is_internal` marks a step that an integration has added."""
 
     scope: Scope = ()
     is_internal: bool = False
@@ -66,7 +67,7 @@ _decoder = msgspec.msgpack.Decoder(Summary)
 
 
 def lane_id(place: str) -> int:
-    """Returns a short id for the steps whose places begin like this."""
+    """Returns a short id for the steps whose places begin with `place`."""
     return zlib.crc32(place.encode(errors="replace"))
 
 

@@ -1,4 +1,4 @@
-"""Says beside a value in a JSON file which of its texts are decimals, dates and the like."""
+"""Lists, beside a value in a JSON file, which of its texts are decimals, dates and the like."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -27,7 +27,7 @@ Steps = list[str | int]
 
 
 class TypedPart(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The path to a text or to a key, its type, and what follows it in its extension."""
+    """The path of a typed text or key, its type, and the rest of its payload after the text."""
 
     at: Steps
     type: str

@@ -1,4 +1,4 @@
-"""The requests that admit peers, workers and callers, and that shut them out."""
+"""The requests that grant access to peers, workers and callers, and that revoke it."""
 
 from mesh.local.verbs.verb import ALWAYS, Verb
 

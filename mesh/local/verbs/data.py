@@ -6,7 +6,7 @@ from typing import Any
 from mesh.local.verbs.verb import ALWAYS, Repeats, Sender, Verb
 
 ADDING_ACTIONS = ("increment", "append", "deposit")
-"""The edits that add to what is there, and so would count twice."""
+"""The actions that add to an entry's value, and so would count twice if they were repeated."""
 
 
 def _counts_once(given: Mapping[str, Any]) -> bool:

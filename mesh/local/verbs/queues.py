@@ -1,4 +1,4 @@
-"""The requests of those who take tasks from a queue."""
+"""The requests with which takers get tasks from a queue, and report on them."""
 
 from mesh.local.verbs.verb import ALWAYS, Sender, Verb
 

@@ -105,5 +105,5 @@ class Verb(NamedTuple):
 
     @property
     def all_arguments(self) -> list[str]:
-        """The names of its arguments, whoever may give them."""
+        """The names of all the request's arguments, whoever may give them."""
         return f"{self.arguments} {self.from_handlers} {self.from_host}".split()

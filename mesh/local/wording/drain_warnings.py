@@ -1,4 +1,4 @@
-"""What the command line and the page say when a peer that will be missed is drained."""
+"""The warnings that the command line and the web UI show when a needed peer is drained."""
 
 from collections.abc import Collection, Sequence
 from pathlib import Path
@@ -12,7 +12,7 @@ THERE = ("alive", "suspect", "paused")
 
 
 def quorum_warning(entry: Any, timeout_s: float) -> str:
-    """Return a warning if the electors will miss a local peer, or else ""."""
+    """Return a warning if a local peer that is leaving is an elector, or else ""."""
     try:
         told = ask(Path(entry.socket), "electorate", timeout_s=timeout_s)
         members = ask(Path(entry.socket), "peers", timeout_s=timeout_s)

@@ -5,7 +5,10 @@ from typing import Any
 
 
 def consequences(plan: Mapping[str, Any]) -> list[str]:
-    """Takes the answer to the verb ``fork``. The sentences contain text that users wrote."""
+    """Return sentences on what a fork will do, given the answer to the request ``fork``.
+
+    The sentences contain text that users wrote.
+    """
     kept, again, keyed = plan["inherited_calls"], plan["repeated_calls"], plan["keyed_calls"]
     sentences = (
         f"The fork runs version {plan['version']}, and takes {_count(plan['inherited'], 'step')} "

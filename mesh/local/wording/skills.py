@@ -12,7 +12,7 @@ def terms_of(input_schema: Any) -> dict[str, Any]:
 
 
 def skill_row(described: dict[str, Any], hosts: list[str]) -> dict[str, Any]:
-    """Takes a peer's answer to the request ``skill``, and the peers that host that version."""
+    """Returns a skill's row, from the answer to the request ``skill`` and that version's hosts."""
     schema, terms = _object(described["input_schema"]), terms_of(described["input_schema"])
     kind = "workflow" if terms.get("workflow") else "skill"
     if actor := _object(terms.get("actor")):

@@ -5,7 +5,8 @@ import re
 _TRACEBACK = re.compile(
     r'(?:^|\n)(?:Traceback \(|  \+ Exception Group Traceback|  File "|\[\.\.\.\]\n)'
 )
-"""Also the cut in a long error, which may have taken the start of its traceback."""
+"""Matches the start of a traceback. It also matches the cut in a long error, which may have removed
+that start."""
 _CHAINED = re.compile(r"\n\n(?:The above exception was|During handling of the above exception)")
 
 

@@ -25,7 +25,7 @@ NOBODY = "counts for nobody"
 
 
 def source_of(content: Row) -> str:
-    """Say what an entry's value is to the chain, and why it is missing if it is."""
+    """Say where an entry's value in a trace comes from, and why it is missing if it is."""
     words = SOURCES[content["source"]].format(by=content.get("by"))
     if "value" not in content and "bytes" in content:
         words += (
@@ -113,7 +113,7 @@ def amounts_of(spent: Mapping[str, float]) -> str:
 
 
 def stance_of(voter: Row) -> str:
-    """Say how a voter stands, with the error of one that has failed."""
+    """Return a voter's stance, such as ``agrees``, with its error if it has failed."""
     if not (error := voter.get("error")):
         return str(voter["stance"])
     first_line = error["message"].partition("\n")[0]

@@ -13,17 +13,17 @@ from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
 ROOT = "//"
-"""Stands between the folder that a package is imported from, and its file."""
+"""The separator between the folder that a package is imported from and the path of its file."""
 PACKAGE = "__init__.py"
 _TESTS = ("test_*.py", "*_test.py", "conftest.py")
 
 
 class BadAgentFile(Exception):
-    """A file holds no such agent, or cannot be imported."""
+    """A file does not define the wanted agent, or cannot be imported."""
 
 
 def split_target(target: str) -> tuple[Path, str]:
-    """``FILE`` or ``FILE:NAME`` as a path and a name, "" where none is given."""
+    """Split ``FILE`` or ``FILE:NAME`` into a path and a name, which is "" if none is given."""
     path, colon, name = target.rpartition(":")
     if not colon or not name.isidentifier():
         return Path(target), ""
@@ -31,7 +31,7 @@ def split_target(target: str) -> tuple[Path, str]:
 
 
 def resolved_target(target: str) -> str:
-    """The same target, absolute and without links."""
+    """Return a target with an absolute path, in which symbolic links are resolved."""
     path, name = split_target(target)
     file = path.resolve()
     root = _said_root(target)
@@ -48,14 +48,14 @@ def _said_root(target: str) -> Path | None:
 
 
 def targets_of(said: str) -> list[str]:
-    """The absolute targets that somebody means: a file, a folder of them, or a module.
+    """Return the absolute targets for a user's argument: a file, a folder, or a module.
 
     Args:
-        said: ``agent.py``, ``agents/`` or ``shop.agent``, the latter two perhaps after a
-            folder; a file or module perhaps with ``:NAME``, of one agent in it.
+        said: ``agent.py``, ``agents/`` or ``shop.agent``, of which the last two may follow a
+            folder. A file or module may end in ``:NAME`` to select one agent.
 
     Raises:
-        BadAgentFile: there is none, and what to write.
+        BadAgentFile: No agent file was found. The message says what to write.
     """
     path, name = split_target(said)
     ending = f":{name}" if name else ""
@@ -96,7 +96,7 @@ def _parsed(file: Path) -> ast.Module:
 
 
 def _module_file(module: str, folder: Path) -> str:
-    """Where a module is, and from where it is imported; nothing of it is imported for that."""
+    """Return a module's target, as ``ROOT//FILE``, without importing anything."""
     places: list[str] | None = [str(folder), *sys.path]
     spec: ModuleSpec | None = None
     names = module.split(".")
@@ -126,7 +126,7 @@ def import_folder(target: str) -> Path:
 
 
 def names_beside(target: str) -> set[str]:
-    """What may be imported from the folder that comes first for a target."""
+    """Return the top-level names that can be imported from a target's `import_folder`."""
     folder = import_folder(target)
     try:
         return {name.partition(".")[0] for name in os.listdir(folder)}
@@ -135,7 +135,7 @@ def names_beside(target: str) -> set[str]:
 
 
 def root_of(target: str, file: Path) -> Path | None:
-    """The folder that a file's package is imported from; None where it is a script."""
+    """Return the folder that a file's package is imported from, or None for a script."""
     said = _said_root(target)
     if said is not None:
         return said
@@ -148,7 +148,7 @@ def root_of(target: str, file: Path) -> Path | None:
 
 
 def package_roots(file: Path) -> Iterator[Path]:
-    """The folders above each package that a file is in."""
+    """Yield the parent folder of each package that contains a file, from the inside out."""
     for folder in file.parents:
         if not (folder / PACKAGE).is_file():
             return

@@ -1,4 +1,4 @@
-"""What `mesh dev` and the processes below it tell each other.
+"""The messages between `mesh dev` and the peers and workers that it starts.
 
 Peers and workers inherit `DevSetup` in the environment. Each worker then connects to the command,
 and exchanges lines of JSON with it. Nothing here is stored or leaves the machine.
@@ -12,7 +12,7 @@ import msgspec
 
 VARIABLE = "MESH_DEV"
 TEXT_LIMIT = 16 * 1024
-"""The characters of output in one message."""
+"""The most characters of output in one message."""
 LINE_LIMIT = 4 * 1024 * 1024
 CHECKSUMS_LIMIT = 16 * 1024
 """How many versions of files have their checksum remembered."""
@@ -31,7 +31,7 @@ class DevSetup(msgspec.Struct, frozen=True):
     pipe: str
 
     def text(self) -> str:
-        """Return it as the value of `VARIABLE`."""
+        """Return the setup as the value of the environment variable `VARIABLE`."""
         return msgspec.json.encode(self).decode()
 
 
@@ -74,7 +74,7 @@ class Message(msgspec.Struct, frozen=True, tag=True):
     """A message in either direction."""
 
     def line(self) -> bytes:
-        """Return it as it is sent."""
+        """Return the message as a line of JSON."""
         return msgspec.json.encode(self) + b"\n"
 
 
@@ -139,7 +139,7 @@ class Reported(Message, frozen=True):
 
 
 class Held(Message, frozen=True):
-    """The worker has received a job, or with no `task` has ended it."""
+    """The worker has received a job, or has finished it if `task` is None."""
 
     job: int
     task: Task | None
@@ -160,7 +160,7 @@ class Resumed(Message, frozen=True):
 
 
 class Begin(Message, frozen=True):
-    """The command's first message."""
+    """The first message from `mesh dev` to a worker."""
 
     environment: dict[str, str]
     wants_debugpy: bool
@@ -173,7 +173,7 @@ class Editor(Message, frozen=True):
 
 
 class Outdated(Message, frozen=True):
-    """A worker that is still loading ends, because a file has changed or the user must be asked."""
+    """Tells a loading worker to exit, because a file has changed or the user must be asked."""
 
 
 class Typed(Message, frozen=True):

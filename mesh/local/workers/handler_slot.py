@@ -1,8 +1,8 @@
-"""The slot of the handler that runs here, while a client that it opened waits.
+"""Frees a handler's slot while a client that the handler has opened waits for a task.
 
-A handler that waits for other tasks needs no slot, and they may need the very one that it
-has. `Context.call` gives it back meanwhile. So does a client of a handler's own: it asks here,
-for clients and agents know nothing of each other.
+A handler that waits for other tasks needs no slot, and those tasks may need the very slot that it
+holds. `Context.call` releases the slot while it waits, and so does a handler's own client. That
+client does so through this module, because clients and agents do not import each other.
 """
 
 import os
@@ -18,30 +18,33 @@ from contextvars import Context, ContextVar
 from typing import Protocol
 
 Refuse = Callable[[str], None]
-"""Takes the id of a task that is waited for; raises RuntimeError where it can never end."""
+"""A function that gets the id of an awaited task, and raises RuntimeError if that task can never
+end."""
 
 
 class Host(Protocol):
     """The process that runs handlers."""
 
     def wait_in_thread(self, job: int) -> AbstractContextManager[Refuse]:
-        """Within it, the slot of a job is free: its thread waits."""
+        """Return a context in which a job's slot is released while its thread waits."""
 
     def wait_on_loop(self, job: int) -> AbstractAsyncContextManager[None]:
-        """Within it, the slot of a job is free: its coroutine waits."""
+        """Return a context in which a job's slot is released while its coroutine waits."""
 
 
 JOB: ContextVar[int] = ContextVar("mesh_job", default=0)
-"""The handler's job, by its number; 0 where none runs."""
+"""The number of the job whose handler runs in this context, or 0 if there is none."""
 HOST: ContextVar[Host | None] = ContextVar("mesh_host", default=None)
-"""The host of that job, in a process that may have several."""
+"""The `Host` of the current job, in a process that may have several."""
 IS_MESH_TASK: ContextVar[bool] = ContextVar("mesh_own_task", default=False)
 """Whether this is a task of a worker or a client, which goes on while the application blocks."""
 WAITS_IN_THREAD: dict[Refuse, int] = {}
-"""Who is told when the application blocks a thread to wait for a task, and that thread."""
+"""The callbacks for when the application blocks a thread to wait for a task, each with the id of
+its thread."""
 Turns = AbstractContextManager[Callable[[], None]]
 NESTING: list[Callable[[], Turns | None]] = []
-"""For each application's loop, what lets a client that blocks it run the handlers there."""
+"""For each application's event loop, a function that lets a client run that loop's handlers while
+the client blocks it."""
 _hosts: list[Host] = []
 # A process that a handler forks has no slot, and none of the threads that would give one back.
 os.register_at_fork(after_in_child=lambda: JOB.set(0))
@@ -50,18 +53,18 @@ os.register_at_fork(after_in_child=NESTING.clear)
 
 
 def host_here(host: Host) -> None:
-    """Handlers run in this process from now on."""
+    """Register the `Host` that runs the handlers of this process from now on."""
     _hosts[:] = [host]
 
 
 def while_waiting() -> AbstractContextManager[Refuse]:
-    """For a thread that waits for a task, whether or not it is a handler's."""
+    """Return the context in which a thread waits for a task. In a handler, it frees the slot."""
     job, host = JOB.get(), _host()
     return host.wait_in_thread(job) if job and host else nullcontext(_tell_of_wait)
 
 
 def while_awaiting() -> AbstractAsyncContextManager[Refuse]:
-    """For a coroutine that does."""
+    """Return the context in which a coroutine waits for a task. In a handler, it frees the slot."""
     job, host = JOB.get(), _host()
     return _awaiting(host, job) if job and host else nullcontext(_refuse_nothing)
 
@@ -74,7 +77,7 @@ def mesh_context() -> Context:
 
 
 def handlers_turns() -> Turns | None:
-    """Return what runs the handlers of the loop that this thread is about to block, if any."""
+    """Return a context that runs the handlers of the loop that this thread will block, or None."""
     return next(filter(None, (nest() for nest in NESTING.copy())), None) if NESTING else None
 
 
