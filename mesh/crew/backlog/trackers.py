@@ -23,13 +23,18 @@ _TEXTS = {
 }  # fmt: skip
 _OPEN = re.compile(r"|open|(?:re)?opened|in-?progress|to-?do|ready|new|backlog|pending|active")
 _ADDRESS = re.compile(r"(\w+://[^/]+/(.+?)(?:/-)?/(?:issues|work_items)/)\d+")
-_NO_WORK = ("gate", "message", "molecule", "event", "agent", "role", "rig")
+_NO_WORK = (
+    "gate", "milestone", "merge-request", "message", "molecule", "event", "agent", "role", "rig",
+)  # fmt: skip
 """The types of beads that are no tasks."""
+_CONNECTIONS = ("blockedby", "subissues")
 _MEMBERS = ("OWNER", "MEMBER", "COLLABORATOR")
 _MENTIONS_ORDER = re.compile("after|depend|blocked", re.IGNORECASE)
 _ORDER_HEADING = re.compile(r"#+ +\W*(?:depends on|blocked by)\W*", re.IGNORECASE)
-_PAGES = {"number": (30,), "index": (30,), "iid": (20, 30), "id": (50,)}
-"""How many issues the trackers list by default. The key of an issue's number tells them apart."""
+_PAGES = {"number": (30, 1000), "index": (30,), "iid": (20, 30), "id": (50,)}
+"""How many issues the trackers list by default, and GitHub's search at most. The key of an issue's
+number tells them apart."""
+_USE_THE_LINE = 'use the line for your tracker under "Trackers" in the reference of crews'
 _SPACE, _NUMBER = re.compile(r"\s*"), re.compile("[0-9]{1,20}")
 
 
@@ -46,7 +51,8 @@ def read_issues(text: str, known: Known) -> Found:
     """
     found, rows = Found("JSON"), list[tuple[Row, Draft]]()
     seen: set[tuple[str, str]] = set()
-    entries = [*_entries(text)]
+    pages = [*_pages(text)]
+    entries = [entry for page in pages for entry in page]
     for number, value in enumerate(entries, 1):
         row, place = _row(value), f"issue {number} of the list"
         if row.get("type") == "memory" and "title" not in row:
@@ -59,23 +65,36 @@ def read_issues(text: str, known: Known) -> Found:
         elif not draft.id or (draft.id, draft.title) not in seen:
             seen.add((draft.id, draft.title))
             rows.append((row, draft))
+    _check_filtered([row for row, draft in rows if not draft.is_closed])
     _keep_ids(rows, known)
     _link_issues(rows)
-    _link_beads(rows)
+    _link_beads(rows, known)
     if unread := sum(_take_comments(row, draft) for row, draft in rows if not draft.is_closed):
         found.warnings.append(
             f"{unread:,} comment{' reaches' if unread == 1 else 's reach'} no agent. Only those do "
-            "that the file has in full, and shows to be from the repository's members"
+            "that the file has in full, and that are from beads or from the repository's members"
         )
     found.drafts = [draft for _, draft in rows]
-    if entries and len(entries) in _PAGES.get(_number_key(_row(entries[0])), ()):
+    # An empty last page shows that the list is whole.
+    if entries and pages[-1] and len(entries) in _PAGES[_number_key(_row(entries[0]))]:
         found.unlisted = _beyond(found.drafts, known.listed)
         found.warnings.append(
-            f"the list has exactly {len(entries)} issues, as a tracker's first page has. If there "
-            "are more, ask for all: `gh issue list --limit 10000`, `glab api --paginate` or "
-            "`bd list --limit 0`"
+            f"the list has exactly {len(entries):,} issues, which is where a tracker cuts one "
+            f"short. If there are more, {_USE_THE_LINE}"
         )
     return found
+
+
+def _check_filtered(rows: list[Row]) -> None:
+    """Refuse a plain reply of Gitea's API in which the filter by label has had no effect."""
+    if not rows or not all("originalauthorid" in it and "dependencies" not in it for it in rows):
+        return
+    labels = [{_text(_row(it).get("name")) for it in _list(row.get("labels"))} for row in rows]
+    if not set.intersection(*labels):
+        raise ValueError(
+            "its issues have no label in common, so it may have anybody's issues. Gitea lists them "
+            f"all if `labels=` is misspelt or names an organisation's label: {_USE_THE_LINE}"
+        )
 
 
 def _beyond(page: list[Draft], ids: Collection[str]) -> set[str]:
@@ -88,7 +107,7 @@ def _beyond(page: list[Draft], ids: Collection[str]) -> set[str]:
     return {id for id in missing if not _NUMBER.fullmatch(id) or int(id) < numbers[-1]}
 
 
-def _entries(text: str) -> Iterator[Any]:
+def _pages(text: str) -> Iterator[list[Any]]:
     at = 0
     while (at := _SPACE.match(text, at).end()) < len(text):  # type: ignore[union-attr]
         try:
@@ -98,13 +117,21 @@ def _entries(text: str) -> Iterator[Any]:
             raise ValueError(f"it is not valid JSON: {why}") from None
         except RecursionError:
             raise ValueError("it is not valid JSON: nested too deep") from None
-        for page in value if isinstance(value, list) else [value]:
-            if isinstance(page, dict) and "total_count" in page and "items" in page:
-                if page.get("incomplete_results"):
-                    raise ValueError("GitHub's search says that this list is incomplete")
-                yield from _list(page["items"])
-            else:
-                yield from page if isinstance(page, list) else [page]
+        yield from map(_unwrapped, value if value and isinstance(value, list) else [value])
+
+
+def _unwrapped(page: Any) -> list[Any]:
+    """Return the issues of a page, which may be one issue, or have an envelope."""
+    match page:
+        case {"total_count": _, "items": items}:
+            if page.get("incomplete_results"):
+                raise ValueError("GitHub's search says that this list is incomplete")
+            return _list(items)
+        case {"schema_version": _, "data": data}:
+            if _row(page.get("pagination")).get("truncated"):
+                raise ValueError(f"beads says that this list is incomplete: {_USE_THE_LINE}")
+            page = data
+    return page if isinstance(page, list) else [page]
 
 
 def _row(value: Any) -> Row:
@@ -177,7 +204,7 @@ def _draft(place: str, row: Row) -> Draft:
 def _held(row: Row) -> str:
     if (state := _state(row)) != "closed" and not _OPEN.fullmatch(slug(state)):
         return f"it is {shortened(state)}"
-    if row.get("istemplate") or row.get("issuetype") in _NO_WORK:
+    if row.get("istemplate") or row.get("pinned") is True or row.get("issuetype") in _NO_WORK:
         return "it is no task"
     until = _text(row.get("deferuntil"))
     if until and datetime.fromisoformat(until).timestamp() > time.time():
@@ -218,31 +245,51 @@ def _link_issues(rows: list[tuple[Row, Draft]]) -> None:
         number = _number(other)
         own, its = _address(row), _address(other)
         if own and its:
-            return number if own.rpartition("/")[0] == its.rpartition("/")[0] else its
+            # GitLab has one repository's issues below both `issues` and `work_items`.
+            return number if own.rsplit("/", 2)[0] == its.rsplit("/", 2)[0] else its
         listed, title = by_number.get(number), _text(other.get("title"))
         is_other = listed is not None and title not in ("", listed.title)
         return (its or f"{number} of another repository") if is_other else number
 
-    for row, draft in rows:
-        others = [_row(it) for key in ("blockedby", "subissues") for it in _list(row.get(key))]
-        cut = [
-            it for key in ("blockedby", "subissues")
-            if isinstance(count := (it := _row(row.get(key))).get("totalcount"), int)
-            and count > len(_list(it))
-        ]  # fmt: skip
-        others += [it for it in map(_row, _list(row.get("dependencies"))) if "number" in it]
-        links = map(_row, _list(row.get("links")))
-        others += [it for it in links if it.get("linktype") == "is_blocked_by"]
-        for other in (it for it in others if _number(it) and _state(it) != "closed"):
-            (draft.blockers if _state(other) else draft.after).append(name(row, other))
-        if cut or (_row(row.get("issuedependenciessummary")).get("blockedby") and not others):
-            draft.held = "the list does not name all that blocks it"
+    by_url = {_text(row["url"]): draft for row, draft in rows if row.get("url")}
+    children = defaultdict[str, list[Row]](list)
+    for row, _ in rows:
         parent = _row(row.get("parent"))
-        if parent and (above := by_number.get(name(row, parent))):
-            above.after.append(draft.number)
+        above = by_number.get(name(row, parent)) if parent else None
+        if above := above or by_url.get(_text(row.get("parentissueurl"))):
+            children[above.number].append(row)
+    for row, draft in rows:
+        blockers = [*map(_row, _list(row.get("blockedby")))]
+        blockers += [it for it in map(_row, _list(row.get("dependencies"))) if "number" in it]
+        links = map(_row, _list(row.get("links")))
+        blockers += [it for it in links if it.get("linktype") == "is_blocked_by"]
+        parts = [*map(_row, _list(row.get("subissues")))]
+        for other in _open([*blockers, *parts]):
+            (draft.blockers if _state(other) else draft.after).append(name(row, other))
+        draft.after += map(_number, children[draft.number])
+        open_parts = {name(row, it) for it in _open([*parts, *children[draft.number]])}
+        if _counts_more(row, len(_open(blockers)), len(open_parts)):
+            draft.held = "the list does not name all that blocks it"
 
 
-def _link_beads(rows: list[tuple[Row, Draft]]) -> None:
+def _open(rows: list[Row]) -> list[Row]:
+    return [it for it in rows if _number(it) and _state(it) != "closed"]
+
+
+def _counts_more(row: Row, blockers: int, parts: int) -> bool:
+    """Return whether GitHub counts more open blockers or sub-issues than the list names."""
+
+    def count(key: str, field: str) -> int:
+        return it if isinstance(it := _row(row.get(key)).get(field), int) else 0
+
+    return (
+        any(count(key, "totalcount") > len(_list(row.get(key))) for key in _CONNECTIONS)
+        or count("issuedependenciessummary", "blockedby") > blockers
+        or count("subissuessummary", "total") - count("subissuessummary", "completed") > parts
+    )
+
+
+def _link_beads(rows: list[tuple[Row, Draft]], known: Known) -> None:
     """Take the dependencies of beads, where what blocks a parent also blocks its children."""
     by_id, links = {draft.id: draft for _, draft in rows}, list[tuple[Draft, str, Row]]()
     for row, draft in rows:
@@ -271,9 +318,15 @@ def _link_beads(rows: list[tuple[Row, Draft]]) -> None:
         family = _family(draft, children)
         awaited = [other] if kind == "blocks" else [it.id for it in children.get(other, ())]
         awaited = [it for it in awaited if all(it != each.id for each in family)]
+        is_unknown = kind == "blocks" and not (_state(link) or other in by_id or known.has(other))
         for each in family:
             if kind == "conditional-blocks":
                 each.held = f"it is meant to run only if {other} fails"
+            elif is_unknown:
+                each.held = each.held or (
+                    f"it is blocked by {shortened(other)}, which is not in the list and may be an "
+                    "open gate: list all beads with `bd export`"
+                )
             elif kind == "waits-for" or not _state(link):
                 each.after += awaited
             elif _state(link) != "closed":

@@ -123,7 +123,7 @@ def test_the_lines_of_beads_are_a_backlog():
         {
             "id": "bd-3",
             "title": "Next",
-            "dependencies": [on("bd-2"), on("bd-0"), on("bd-2.1", "related")],
+            "dependencies": [on("bd-2"), on("bd-2.1", "related")],
         },
     ]
     backlog = parse_backlog("\n".join(map(json.dumps, issues)))
@@ -134,7 +134,6 @@ def test_the_lines_of_beads_are_a_backlog():
         "bd-3": ["bd-2"],
     }
     assert backlog.items[0].text == "All.\n\nAcceptance criteria:\nIt works."
-    assert "bd-0" in backlog.warnings[0]
 
 
 def test_an_item_may_come_after_one_that_has_landed_and_was_removed():
