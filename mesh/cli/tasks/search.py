@@ -78,11 +78,13 @@ def tasks(
     """List or search the tasks of the mesh, newest first, from all partitions.
 
     A task must match all the filters that you give. If there may be more tasks than were listed,
-    a line on stderr says how to continue. With --all, exits with status 4 if a partition is
-    unavailable, because its tasks are missing.
+    a line on stderr says how to continue. With --all, exits with status 4 if a partition or a live
+    peer does not answer, because its tasks are missing.
 
     Notes:
         Partitions without a leader, and peers that did not answer within 2 s, are named on stderr.
+        A peer that has been declared dead is not named, although the list lacks the tasks that
+        it has not replicated.
 
         A text search leaves out values over 64 KiB, and the inputs over 4 KiB of ended tasks other
         than workflows and dead letters. It leaves out all values of a skill that marks anything as
