@@ -26,6 +26,7 @@ BASE_S = 60.0
 """The same for a fetch of the base, without which a run goes on."""
 _STATES = ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START")
 """The files in which git notes the branch to which a worktree will return."""
+_TRUNKS = ("main", "master")
 
 
 class Unlandable(CrewError):
@@ -52,9 +53,39 @@ def open_base(repository: Repository, crews_remote: str, name: str) -> "Base | N
 def usual_base(repository: Repository, branch: "Branch") -> str:
     """Return the name of the base for a new branch: HEAD's branch or its upstream, or else ""."""
     try:
-        head = repository.git("symbolic-ref", "-q", "HEAD")
+        return _base_for(repository, branch, repository.git("symbolic-ref", "-q", "HEAD"))
     except GitFailed:
         return ""
+
+
+def adopted_base(repository: Repository, branch: "Branch") -> str:
+    """Return the name of the base for a branch that somebody else has created, or else "".
+
+    That base has all of the branch's commits. A feature branch has all those of `main` too, so
+    HEAD's branch counts only for a branch that is named as a crew's. Any other follows the
+    repository's default branch.
+    """
+    default = _default_branch(repository, branch.remote or "origin")
+    if branch.name in (default, *_TRUNKS):
+        return ""
+    names = [usual_base(repository, branch)] if branch.name.split("/")[0] == "crew" else []
+    names += [_base_for(repository, branch, HEADS + default)] if default else []
+    bases = (open_base(repository, branch.remote, name) for name in names)
+    having = (it for it in bases if it and it.tip and repository.contains([it.tip], [branch.tip]))
+    return next((it.rule for it in having), "")
+
+
+def _default_branch(repository: Repository, remote: str) -> str:
+    """Return the branch that a remote has named as its default, or one with a usual name, or ""."""
+    refs = f"refs/remotes/{remote}/"
+    with contextlib.suppress(GitFailed):
+        return repository.git("symbolic-ref", "-q", f"{refs}HEAD").removeprefix(refs)
+    names = filter(None, (*_TRUNKS, repository.setting("init.defaultBranch")))
+    return next((it for it in names if any(map(repository.resolve, (HEADS + it, refs + it)))), "")
+
+
+def _base_for(repository: Repository, branch: "Branch", head: str) -> str:
+    """Return the name of the base that a local branch's ref stands for, or "" if there is none."""
     told = "--format=%(upstream:remotename)%00%(upstream:remoteref)"
     remote, _, upstream = repository.git("for-each-ref", told, head).partition("\0")
     is_tracking = remote in repository.git("remote").split() and upstream.startswith(HEADS)
@@ -166,29 +197,30 @@ class Branch:
     def bases(self, item: Item) -> list[str]:
         """Return the commits whose merge an item starts from and lands on.
 
+        That is the tip of the item's branch, once that has a commit of its own.
+
         Raises:
             Unlandable: The branch has been deleted.
             CrewError: They conflict.
         """
         if not self.tip:
             raise Unlandable(f"the branch {self._settings.branch} has been deleted")
-        if own := self._tips.get(self.of(item.id)):
+        if self.of(item.id) == self._name:
+            return [self.tip]
+        repository, own = self._repository, self._tips.get(self.of(item.id))
+        earlier = [self._tips[name] for id in item.after if (name := self.of(id)) in self._tips]
+        if own and not repository.contains([self.tip, *self._base_tips, *earlier], [own]):
             return [own]
-        repository, tips = self._repository, list[str]()
-        for id in item.after:
-            merged = [*self.landings.of(id).values()][:1]
-            tips += [self._tips[self.of(id)]] if self.of(id) in self._tips else merged
-        tips = [it for it in tips if repository.copied(self.tip, it) != it]
-        needed = repository.git("merge-base", "--independent", self.tip, *tips).split()
-        bases = [commit for commit in dict.fromkeys([self.tip, *tips]) if commit in needed]
+        tips = [*filter(None, [self.tip, *map(self._predecessor, item.after), own])]
+        needed = repository.git("merge-base", "--independent", *tips).split()
+        bases = [commit for commit in dict.fromkeys(tips) if commit in needed]
         if conflicts := repository.join(bases)[1].conflicts:
             raise CrewError(f"its predecessors conflict in {listed(conflicts)}")
         return bases
 
     def has(self, commits: Sequence[str]) -> bool:
         """Return whether some commits are on this branch, on those of its items or on its base."""
-        base = [self.base.tip] if self.base is not None and self.base.tip else []
-        return self._repository.contains([*self._tips.values(), *base], commits)
+        return self._repository.contains([*self._tips.values(), *self._base_tips], commits)
 
     def move(self, item: str, bases: Sequence[str], commit: str) -> bool:
         """Land a commit that was made on `bases`. Return False if somebody else was first.
@@ -199,8 +231,11 @@ class Branch:
         """
         name = self.of(item)
         with self._turn:
-            is_new = self._settings.separate and name not in self._tips
-            return self._swap(name, "" if is_new else bases[0], commit)
+            if name == self._name:
+                return self._swap(name, bases[0], commit)
+            old = self._tips.get(name, "")  # It may be new, or have nothing of its own yet.
+            is_behind = not old or self._repository.contains(bases, [old])
+            return is_behind and self._swap(name, old, commit)
 
     def checked_out(self, item: str) -> str:
         """Return why an item's branch must not move now, or ""."""
@@ -221,6 +256,21 @@ class Branch:
 
     def check_access(self) -> None:
         """Raise `CrewError` unless this host may move the branch."""
+
+    @property
+    def _base_tips(self) -> list[str]:
+        return [self.base.tip] if self.base is not None and self.base.tip else []
+
+    def _predecessor(self, id: str) -> str:
+        """Return the commit that has an item's work, or "" if a dependent needs none."""
+        repository, tip = self._repository, self.tip
+        own = self._tips.get(self.of(id))
+        commit = own or next(iter(self.landings.of(id).values()), "")
+        if not commit or repository.copied(tip, commit) == commit:
+            return ""
+        # A squash may change both the message and the files. Its branch is usually deleted then.
+        is_gone = not own and not repository.contains(self._base_tips, [commit])
+        return "" if is_gone and repository.has_reworked(tip, commit) else commit
 
     def _patterns(self) -> Collection[str]:
         return [self._name, f"{self._name}-*"][: 1 + self._settings.separate]

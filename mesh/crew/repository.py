@@ -17,7 +17,7 @@ from typing import NamedTuple
 from mesh import BlobRef
 from mesh.crew.errors import CrewError
 from mesh.crew.records import Snapshot
-from mesh.crew.squashes import Write, last_copied, last_repeated
+from mesh.crew.squashes import Commit, Write, last_copied, last_repeated, last_titled
 from mesh.crew.trailers import marks_in
 from mesh.external_programs.changes import tree_of_change
 from mesh.external_programs.git import GitFailed, fields, git, line, shown
@@ -38,6 +38,7 @@ _MERGING = {"merge.conflictStyle": "merge"}
 _DIFF = ("diff-tree", "-r", "--no-ext-diff", "--no-textconv", "--ignore-submodules=none")
 
 ReadBlob = Callable[[BlobRef], bytes]
+_Writes = dict[str, list[Write]]
 
 
 class Merge(NamedTuple):
@@ -231,32 +232,51 @@ class Repository:
             commit = self.stand_in(merged.tree, [commit, other], "Merge the predecessors")
         return commit, told
 
+    def has_reworked(self, tip: str, commit: str) -> bool:
+        """Return whether a branch lacks a commit, but has since changed each of its files."""
+        own = self._writes([commit], [tip], "--first-parent").get(commit)
+        new = {it.path for writes in self._writes([tip], [commit]).values() for it in writes}
+        return bool(own) and new.issuperset(it.path for it in own or ())
+
     def _merge_bases(self, *commits: str) -> list[str]:
         return self.git("merge-base", "--all", *commits).split()
 
     def _copied(self, copier: str, original: str) -> str:
-        return self._copied_by_trailers(copier, original) or self._copied_by_files(copier, original)
-
-    def _copied_by_files(self, copier: str, original: str) -> str:
+        if point := self._copied_by_trailers(copier, original):
+            return point
         if not (own := self._writes([original], [copier], "--first-parent")):
             return ""
+        new = self._writes([copier], [original])
+        points = self._copied_by_files(copier, original, own, new), self._copied_by_title(own, new)
+        return next((commit for commit in reversed(own) if commit in points), "")
+
+    def _copied_by_title(self, own: _Writes, new: _Writes) -> str:
+        paths = {it.path for writes in own.values() for it in writes}
+        new = {id: writes for id, writes in new.items() if any(it.path in paths for it in writes)}
+        return last_titled(self._described(own), self._described(new)) if new else ""
+
+    def _described(self, commits: _Writes) -> list[Commit]:
+        words = ("rev-list", "--no-walk=unsorted", "--no-commit-header", "--encoding=UTF-8")
+        text = self.git(*words, "--format=%H %ct %B%x00", "--stdin", stdin=_revisions(commits, ()))
+        rows = (row.lstrip().split(" ", 2) for row in text.split("\0") if row.strip())
+        return [Commit(id, int(time), shown(said), commits[id]) for id, time, said in rows]
+
+    def _copied_by_files(self, copier: str, original: str, own: _Writes, others: _Writes) -> str:
         written = {it.after for writes in own.values() for it in writes}
-        new = [it for writes in self._writes([copier], [original]).values() for it in writes]
+        new = [it for writes in others.values() for it in writes]
         if written.isdisjoint(it.after for it in new):
             return ""
         before = self.git("rev-parse", f"{next(iter(own))}^@").split()
         old = self._writes(self._merge_bases(copier, original), before)
         return last_repeated(own, new, [it for writes in old.values() for it in writes])
 
-    def _writes(
-        self, tips: Iterable[str], known: Iterable[str], *options: str
-    ) -> dict[str, list[Write]]:
+    def _writes(self, tips: Iterable[str], known: Iterable[str], *options: str) -> _Writes:
         """Return what each new commit does to its first parent's files, the oldest commit first."""
         words = ("rev-list", "--reverse", "--topo-order", "--parents", *options, "--stdin")
         commits = self.git(*words, stdin=_revisions(tips, known)).splitlines()
         pairs = "".join(" ".join(each.split()[:2]) + "\n" for each in commits)
         rows = self.git(*_DIFF, "--no-renames", "--stdin", stdin=pairs) if pairs else ""
-        found: dict[str, list[Write]] = {}
+        found: _Writes = {}
         writes: list[Write] = []
         for row in filter(None, rows.split("\n")):
             if row.startswith(":"):

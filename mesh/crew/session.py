@@ -19,7 +19,7 @@ from mesh.crew import agreement, cleanup
 from mesh.crew.backlog.live import LiveBacklog
 from mesh.crew.backlog.reading import name_of
 from mesh.crew.board import CrewBoard
-from mesh.crew.branches import open_base, open_branch, usual_base
+from mesh.crew.branches import adopted_base, open_base, open_branch, usual_base
 from mesh.crew.confinement import ADVICE, check_sandbox
 from mesh.crew.errors import CrewError, Unreachable, is_passing
 from mesh.crew.home import Home
@@ -192,6 +192,7 @@ class Session:
             raise CrewError(
                 "a remote's branch needs its whole history: run `git fetch --unshallow`"
             )
+        self._adopt_base()
         checks.sweep()
         if (folders := checks.redirect_imports(unchecked)) and self.settings.sandbox is None:
             self._warn(
@@ -215,6 +216,17 @@ class Session:
     @property
     def _memo(self) -> str:
         return f"{self.settings.backlog} {self.settings.branch}"
+
+    def _adopt_base(self) -> None:
+        """Give a branch that has nothing of its own a base, whoever has created it."""
+        is_told = self.settings.base is not None or self._memo in self.home.read().bases
+        if (
+            self.branch.tip
+            and not is_told
+            and (base := adopted_base(self._repository, self.branch))
+        ):
+            with self.home.changing() as memory:
+                memory.bases[self._memo] = base
 
     def _first_commit(self) -> str:
         """Return where a new branch starts."""

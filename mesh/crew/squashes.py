@@ -1,4 +1,4 @@
-"""Tells which commits a squash has copied, by their trailers or their files. It does no I/O."""
+"""Tells which commits a squash has copied, by trailers, files or titles. It does no I/O."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,6 +13,49 @@ class Write(NamedTuple):
     path: str
     before: str
     after: str
+
+
+class Commit(NamedTuple):
+    """A commit, with the time at which it was made, in seconds."""
+
+    id: str
+    time: int
+    message: str
+    writes: Sequence[Write]
+
+
+def last_titled(own: Sequence[Commit], new: Sequence[Commit]) -> str:
+    """Return the last of the items' commits that another branch has squashed by title, or "".
+
+    That finds a pull request that was amended, and squashed without its trailers. The squash has
+    the subject of the item's first commit and one of its files, and is not older. It also has the
+    item's further commits, if it is newer than those.
+
+    Args:
+        own: The commits that the other branch lacks, the oldest first.
+        new: The other's commits that this branch lacks.
+    """
+    last, squashed_at = "", dict[str, int]()
+    for commit in own:
+        if len(marks := marks_in(commit.message)) != 1:
+            break
+        if (item := marks[0].item) not in squashed_at:
+            paths = {it.path for it in commit.writes}
+            times = [
+                other.time
+                for other in new
+                if _subject(other.message) == _subject(commit.message)
+                and other.time >= commit.time
+                and not marks_in(other.message)
+                and any(it.path in paths for it in other.writes)
+            ]
+            if not times:
+                break
+            squashed_at[item] = min(times)
+        elif commit.time >= squashed_at[item]:
+            break
+        last = commit.id
+    return last
 
 
 def last_repeated(
@@ -64,13 +107,17 @@ def last_copied(own: Sequence[tuple[str, str]], new: Sequence[str], old: Iterabl
     last = ""
     for commit, text in own:
         if not (found := marks_in(text)):
-            if _bare(text.partition("\n")[0]) not in lines:
+            if _subject(text) not in lines:
                 break
         elif not marks.issuperset(found):
             break
         elif not earlier.issuperset(found):
             last = commit
     return last
+
+
+def _subject(message: str) -> str:
+    return _bare(message.partition("\n")[0])
 
 
 def _bare(line: str) -> str:

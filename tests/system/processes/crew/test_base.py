@@ -115,8 +115,21 @@ def test_a_failing_branch_is_refused_only_until_its_base_has_the_fix(shop):
 
 
 @slow
-def test_a_branch_that_the_crew_has_not_begun_has_no_base_until_it_is_given_one(shop):
+def test_a_branch_that_has_nothing_of_its_own_follows_the_base(shop):
     shop.git("branch", "crew/backlog")
+    shop.commit("Go on", {"newer": "x"})
+    shop.configure({"ann": f'{WRITES}; ls > "$NOTES/$MESH_ITEM"'})
+    shop.backlog("A")
+
+    shop.run().ends()
+
+    assert (shop.notes / "a").read_text().split() == files(shop) == ["README", "a.txt", "newer"]
+
+
+@slow
+def test_a_branch_with_commits_of_its_own_has_no_base_until_it_is_given_one(shop):
+    shop.git("branch", "crew/backlog")
+    shop.commit_to("crew/backlog", "By hand", {"README": "A shop."})
     shop.commit("Go on", {"newer": "x"})
     shop.configure({"ann": WRITES})
     shop.backlog("A")

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from mesh.crew.branches import open_base, open_branch, usual_base
+from mesh.crew.branches import adopted_base, open_base, open_branch, usual_base
 from mesh.crew.commits import Landings, message
 from mesh.crew.merging.following import View, follow
 from mesh.crew.records import BASE, Followed, Item, Progress
@@ -137,6 +137,84 @@ def test_a_predecessors_branch_is_left_out_once_it_is_squashed(shop):
     assert bases_after("branch", "-D", "crew-a") == [squash]
     shop.git("branch", "crew-a", own)
     assert bases_after("branch", "-f", "crew", squash) == [squash]
+
+
+def separate(shop, history, **tips):
+    """Return a crew's branch with `separate` and the base main, after some branches have moved."""
+    for name, commit in tips.items():
+        shop.git("update-ref", f"refs/heads/{name.replace('_', '-')}", commit)
+    branch = open_branch(history.git, Settings(backlog="backlog", branch="crew", separate=True))
+    branch.base = open_base(history.git, "", "main")
+    branch.refresh()
+    return branch
+
+
+@pytest.mark.parametrize(("title", "is_kept"), [("A (#1)", False), ("A", True), ("Tea", False)])
+def test_a_predecessor_that_was_amended_and_squashed_comes_from_the_base(shop, title, is_kept):
+    history = History(shop)
+    b = history.land(a := history.land(history.first, "a"), "b")
+    squash = history.commit([history.first], title, {"a": "amended"})
+    branch = separate(
+        shop, history, main=squash, crew=squash, crew_b=b, **{"crew_a": a} if is_kept else {}
+    )
+
+    assert branch.bases(Item("c", "C", "", ["a"])) == [squash]
+    if title != "Tea":
+        merged = history.git.join(branch.bases(Item("d", "D", "", ["b"])))[1]
+        assert merged.tree == history.tree(history.files[squash] | {"b": "b"})
+
+
+def test_a_title_alone_shows_no_squash_and_a_squash_has_no_later_commit(shop, monkeypatch):
+    history = History(shop)
+
+    def at(seconds):
+        monkeypatch.setenv("GIT_COMMITTER_DATE", f"@{2_000_000_000 + seconds} +0000")
+        return history
+
+    older = at(0).commit([history.first], "A", {"a": "older"})
+    first = at(1).land(history.first, "a")
+    second = at(2).land(first, "a", ["01"])
+    squash = at(3).commit([history.first], "A (#1)", {"a": "amended"})
+    third = at(4).land(second, "a", ["02"])
+    elsewhere = at(5).commit([history.first], "A", {"other": "x"})
+
+    assert [history.git.copied(it, third) for it in (older, squash, elsewhere)] == ["", second, ""]
+
+
+def test_an_items_branch_that_has_nothing_of_its_own_follows_the_base(shop):
+    history = History(shop)
+    tip = history.commit([history.first], "Push", {"newer": "x"})
+    newest, a = history.commit([tip], "Push", {"newest": "x"}), history.land(tip, "a")
+    first, b, c = history.first, Item("b", "B", "", ["a"]), Item("c", "C", "")
+    branch = separate(shop, history, main=newest, crew=tip, crew_a=a, crew_b=first, crew_c=newest)
+
+    assert (branch.bases(b), branch.bases(c)) == ([a], [newest])
+    assert not branch.move("c", [tip], history.land(tip, "c"))
+    assert branch.move("b", [a], landed := history.land(a, "b"))
+    assert branch.bases(b) == [landed] == [shop.git("rev-parse", "crew-b")]
+
+
+def test_an_existing_branch_adopts_a_base_that_has_it_but_only_a_crews_follows_a_feature(shop):
+    repository, names = Repository(shop.top), ["crew/backlog", "bots", "own", "main"]
+
+    def base_of(name):
+        (branch := open_branch(repository, Settings(branch=name))).refresh()
+        return adopted_base(repository, branch)
+
+    for name in names[:3]:
+        shop.git("branch", name)
+    shop.commit_to("own", "By hand", {"own": "x"})
+    shop.commit("Go on", {"newer": "x"})
+    assert [*map(base_of, names)] == ["main", "main", "", ""]
+    shop.git("switch", "-qc", "feature")
+    shop.commit("Try", {"idea": "x"})
+    assert [*map(base_of, names)] == ["feature", "main", "", ""]
+    shop.git("clone", "-q", "--bare", ".", "../origin.git")
+    shop.git("remote", "add", "origin", "../origin.git")
+    shop.git("fetch", "-q", "origin")
+    assert [base_of(f"origin/{it}") for it in names] == ["feature", "main", "", ""]
+    shop.git("remote", "set-head", "origin", "feature")
+    assert [base_of(f"origin/{it}") for it in names] == ["feature", "feature", "", ""]
 
 
 def test_the_usual_base_is_heads_branch_or_its_upstream_and_a_remotes_if_the_crews_is(shop):
