@@ -13,7 +13,11 @@ from mesh.crew.records import Header, digest
 
 PATH = "path"
 """The rule that tells a remote's repository from its forks, which have the same first commit."""
-_SUBJECTS = {PATH: "the remote's repository", "reviewers": "whether there are `reviewers`"}
+_SUBJECTS = {
+    PATH: "the remote's repository",
+    "reviewers": "whether there are `reviewers`",
+    "has_refresh": "whether there is a `refresh`",
+}
 
 
 def digests(values: Mapping[str, Any]) -> dict[str, str]:

@@ -168,7 +168,8 @@ class Settings(msgspec.Struct, frozen=True):
     @property
     def rules(self) -> dict[str, Any]:
         """The settings on which the hosts of one crew must agree."""
-        return {name: getattr(self, name) for name in _RULES} | {"reviewers": bool(self.reviewers)}
+        present = {"reviewers": bool(self.reviewers), "has_refresh": bool(self.refresh)}
+        return {name: getattr(self, name) for name in _RULES} | present
 
     @property
     def shared(self) -> dict[str, Any]:

@@ -23,6 +23,15 @@ def test_a_host_changes_only_the_rules_that_differ_from_its_own_last_run():
     assert len(objections(crew, rules(test="new", vote=True), {})) == 1
 
 
+def test_a_host_that_cannot_ask_the_tracker_does_not_join_a_crew_that_does():
+    crew = header(rules(refresh="one line"))
+
+    assert objections(crew, rules(refresh="another"), {}) == []
+    assert objections(crew, rules(), {}) == [
+        "whether there is a `refresh` is false here, and true in the crew"
+    ]
+
+
 def test_the_digests_of_release_0_6_count_and_the_rules_that_it_lacks_come_from_the_next_run():
     stored = {"vote": "60a33e6c", "reviewers": "60a33e6c"}
     crew = Header("crew", "backlog", "shop", "origin/crew", {}, stored, "ann", 0)
