@@ -21,6 +21,7 @@ from mesh.definitions.quantities import amounts_text, usd_text
 from mesh.external_programs.changes import listed
 
 if TYPE_CHECKING:
+    from mesh.crew.backlog.drafts import Skipped
     from mesh.crew.backlog.live import LiveBacklog
 
 BRIEF_S = 10.0
@@ -199,6 +200,16 @@ def print_summary(header: Header, rows: Sequence[Row], bill: Bill, earlier: dict
         lines += [f"  and {len(others) - LISTED_LIMIT:,} more"] * (len(others) > LISTED_LIMIT)
     print(plain("\n".join(lines)) + "\n")
     _print_bill(bill)
+
+
+def print_skipped(skipped: Sequence["Skipped"]) -> None:
+    """Print the open items that no agent could be given."""
+    if skipped:
+        print(f"\n{len(skipped):,} open item{' was' if len(skipped) == 1 else 's were'} skipped:")
+    for each in skipped[:LISTED_LIMIT]:
+        print("  " + line_of(f"{each.place}: {each.title!r}: {each.why}"))
+    if len(skipped) > LISTED_LIMIT:
+        print(f"  and {len(skipped) - LISTED_LIMIT:,} more, which --dry-run lists")
 
 
 def print_choices(item: str) -> None:

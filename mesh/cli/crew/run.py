@@ -70,12 +70,13 @@ def run(
     Ctrl-C lets the running attempts finish, and the second saves their work.
 
     Notes:
-        It exits with status 0 if all items have landed, with 1 if some need a person, and with 2
-        if it has refused to start.
+        It exits with status 0 if all items have landed, with 1 if some need a person or an open
+        one was skipped, and with 2 if it has refused to start.
 
         --json prints `{"event": "start", "backlog", "branch", "items", "landed", "agents",
         "budget", "timeout", "dir", "sandbox"}`, then `{"event": "item"}` with an item's keys when
-        it changes, and last `{"event": "end", "halted"}` with the keys of `mesh crew show`.
+        it changes, and last `{"event": "end", "halted", "skipped"}` with the keys of `mesh crew
+        show`. Each open item that was skipped has `place`, `title` and `why`.
 
         With --dry-run, it prints `{"reading", "items", "done", "skipped", "warnings"}`. Each item
         has `item`, `title`, `text`, `context`, `after` and `is_landed`, and each thing that is
@@ -117,16 +118,21 @@ def run(
                 rows, header = scheduler.rows(), session.board.header()
                 bill = read_bill(session.board)
                 assert header is not None, "this run has written it"
-                report = crew_report(header, rows, bill) | {"halted": scheduler.halted or None}
+                skipped = session.backlog.current.undone
+                report = crew_report(header, rows, bill) | {
+                    "halted": scheduler.halted or None,
+                    "skipped": [each._asdict() for each in skipped],
+                }
                 session.notices.run_ends(report)
     if as_json:
         print_json({"event": "end", **report})
     else:
         display.print_summary(header, rows, bill, earlier)
+        display.print_skipped(skipped)
         if at_start:
             print(plain("\n  ".join(["\nThe warnings at the start were:", *at_start])))
         _advise(session, rows, scheduler.halted)
-    if not all(row.is_settled for row in rows):
+    if skipped or not all(row.is_settled for row in rows):
         statuses = {signal.SIGINT: INTERRUPTED, signal.SIGTERM: TERMINATED}
         raise SystemExit(statuses[signals[0]] if signals else FAILED)
 

@@ -26,6 +26,9 @@ class Draft:
         held: Why it cannot be worked on although it is not done, or "".
         is_issue: Whether it is from a tracker. That list may leave out what is done, and has many
             authors, so one issue's mistake must not stop the others.
+        is_set_aside: Whether it is held because its authors want no work on it now.
+        is_reopened: Whether its issue has ever been reopened, if its tracker says so.
+        updated: When its issue has last changed, or 0 if its tracker does not say.
     """
 
     place: str
@@ -42,6 +45,17 @@ class Draft:
     is_closed: bool = False
     is_numbered: bool = False
     is_issue: bool = False
+    is_set_aside: bool = False
+    is_reopened: bool | None = None
+    updated: float = 0.0
+
+
+class Signs(NamedTuple):
+    """What a file says of an id's past. `ticked` counts its twins, the done items with that id."""
+
+    ticked: int = 0
+    is_reopened: bool | None = None
+    updated: float = 0.0
 
 
 class Skipped(NamedTuple):

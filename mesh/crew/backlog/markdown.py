@@ -197,6 +197,7 @@ def _from_boxes(outline: Outline) -> Found:
         elif box.mark:
             draft.held = f"[{box.mark}] is neither open nor ticked"
         if draft.held:
+            draft.is_set_aside = True
             continue
         drafts[box], parent = draft, box.parent
         while parent is not None and parent not in drafts:

@@ -74,7 +74,7 @@ def read_plan(outline: Outline, known: Known) -> Found | None:
                 whole = "\n".join(_draft(outline, parent, tasks).lines).strip()
                 draft.context = f"{draft.context}\n\nIt is a part of: {whole}".strip()
                 if parent.is_optional:
-                    draft.held = "it is part of an optional task"
+                    draft.held, draft.is_set_aside = "it is part of an optional task", True
             draft.context = clipped(draft.context, CONTEXT_BYTES)
     found.drafts = list(drafts.values())
     turns = _waves(outline, drafts) or _in_turn(drafts, tasks)
@@ -93,6 +93,7 @@ def _draft(outline: Outline, box: Box, tasks: dict[Box, re.Match[str]]) -> Draft
     draft.id, draft.number = draft.id or label, label
     draft.is_closed, draft.context = box.is_done, box.context
     draft.held = "its star makes it optional" * box.is_optional
+    draft.is_set_aside = box.is_optional
     return draft
 
 

@@ -2,10 +2,11 @@
 
 import re
 import unicodedata
+from collections import Counter
 from dataclasses import dataclass
 from pathlib import PurePath
 
-from mesh.crew.backlog.drafts import Known, Skipped
+from mesh.crew.backlog.drafts import Known, Signs, Skipped
 from mesh.crew.backlog.linking import link
 from mesh.crew.backlog.markdown import read_markdown
 from mesh.crew.backlog.trackers import is_json, read_issues
@@ -30,6 +31,10 @@ _BEGINNINGS = {
 _ADVICE = "A backlog is Markdown, or the JSON of GitHub, GitLab, Gitea or beads"
 
 
+class NoItems(CrewError):
+    """A Markdown file has no item, whether open or done."""
+
+
 @dataclass
 class Backlog:
     """The open items of a file, in its order.
@@ -39,6 +44,9 @@ class Backlog:
         done: How many more it has that are done.
         closed: The tracker's issues among those.
         unlisted: The crew's issues that may be missing only because this is a first page.
+        undone: Those of the skipped things that are open items, and that nobody has set aside.
+        signs: What it says of each id, also of those that are done or skipped.
+        texts: Each of those ids with the digest of its text.
     """
 
     items: list[Item]
@@ -48,6 +56,9 @@ class Backlog:
     warnings: list[str]
     closed: set[str]
     unlisted: set[str]
+    undone: list[Skipped]
+    signs: dict[str, Signs]
+    texts: set[tuple[str, str]]
 
 
 def name_of(path: PurePath) -> str:
@@ -66,6 +77,8 @@ def read_backlog(path: PurePath, data: bytes, items: str, known: Known) -> Backl
             raise ValueError(f"it is {other}. {_ADVICE}")
         text = unicodedata.normalize("NFC", re.sub("\r\n?", "\n", text_of(data)))
         return _read(text, items, known, is_named_json=path.suffix.lower().startswith(".json"))
+    except NoItems as error:
+        raise NoItems(f"{path}: {error}") from None
     except ValueError as error:
         raise CrewError(f"{path}: {error}") from None
 
@@ -79,7 +92,7 @@ def _read(text: str, setting: str, known: Known, *, is_named_json: bool) -> Back
     if is_named_json or is_json(text):
         found = read_issues(text, known)
     elif not (found := read_markdown(text, setting, known)).drafts:
-        raise ValueError(
+        raise NoItems(
             f'it has no item, with items = "{setting}"'
             if setting
             else "it has no item: begin each with a heading such as `## Fix the total`, or with a "
@@ -91,4 +104,12 @@ def _read(text: str, setting: str, known: Known, *, is_named_json: bool) -> Back
     items = link(found, known)
     warnings = list(dict.fromkeys(found.warnings))
     closed = {draft.id for draft in found.drafts if draft.is_closed and draft.is_numbered}
-    return Backlog(items, found.reading, done, found.skipped, warnings, closed, found.unlisted)
+    wanted = [it for it in found.drafts if not (it.is_closed or it.is_set_aside)]
+    undone = [Skipped(it.place, it.title, it.held) for it in wanted if it.held]
+    twins = Counter(it.id for it in found.drafts if it.is_closed and not it.is_numbered)
+    signs = {it.id: Signs(twins[it.id], it.is_reopened, it.updated) for it in found.drafts}
+    texts = {(it.id, Item(it.id, "", "\n".join(it.lines)).text_digest) for it in found.drafts}
+    return Backlog(
+        items, found.reading, done, found.skipped, warnings, closed, found.unlisted, undone, signs,
+        texts,
+    )  # fmt: skip

@@ -193,12 +193,29 @@ def _draft(place: str, row: Row) -> Draft:
     draft = Draft(place, _text(row["title"]), text.split("\n"), id=id, number=id, is_issue=True)
     draft.is_numbered, draft.is_closed = bool(id), _state(row) == "closed"
     draft.held = _held(row)
+    draft.is_set_aside = bool(draft.held)
+    draft.is_reopened, draft.updated = _is_reopened(row), _updated(row)
     if _MENTIONS_ORDER.search(text):
         if address := _ADDRESS.fullmatch(_address(row)):
             draft.number_prefixes = address[1], f"{address[2]}#"
         draft.prose = prose_of(text)
         draft.after += _listed_predecessors(draft)
     return draft
+
+
+def _is_reopened(row: Row) -> bool | None:
+    """Return whether an open issue has been closed before, or None if its row does not say."""
+    if "reopened" in (_state(row), _text(row.get("statereason")).lower()):
+        return True
+    return False if "statereason" in row else None
+
+
+def _updated(row: Row) -> float:
+    """Return when an issue has last changed, or 0 if its row does not say."""
+    try:
+        return datetime.fromisoformat(_text(row.get("updatedat"))).timestamp()
+    except (ValueError, OverflowError, OSError):
+        return 0.0
 
 
 def _held(row: Row) -> str:
@@ -311,6 +328,7 @@ def _link_beads(rows: list[tuple[Row, Draft]], known: Known) -> None:
     for id, why in own.items():
         for below in _family(by_id[id], children)[1:]:
             below.held = below.held or f"it is part of {id}, and {why}"
+            below.is_set_aside = True
     for draft, other, link in links:
         kind = _kind(link)
         if draft.is_closed or kind not in ("blocks", "waits-for", "conditional-blocks"):
@@ -322,6 +340,7 @@ def _link_beads(rows: list[tuple[Row, Draft]], known: Known) -> None:
         for each in family:
             if kind == "conditional-blocks":
                 each.held = f"it is meant to run only if {other} fails"
+                each.is_set_aside = True
             elif is_unknown:
                 each.held = each.held or (
                     f"it is blocked by {shortened(other)}, which is not in the list and may be an "

@@ -108,3 +108,25 @@ def test_the_envelope_of_beads_is_opened_unless_it_reports_a_cut_or_an_error():
         read(whole | {"pagination": {"returned": 1, "truncated": True}})
     with pytest.raises(CrewError, match="an error: 'no database'"):
         read(whole | {"data": {"error": "no database"}})
+
+
+def test_an_open_issue_that_is_skipped_is_undone_unless_its_tracker_sets_it_aside():
+    beads = [
+        bead("later", status="deferred"), bead("gate", issue_type="gate"), bead("gated", "gate"),
+        bead("hen", "egg"), bead("egg", "hen"), bead("done", "gate", status="closed"), bead("free"),
+    ]  # fmt: skip
+
+    assert [it.title for it in read(beads).undone] == ["gated", "hen", "egg"]
+
+
+@pytest.mark.parametrize(
+    ("row", "signs"),
+    [
+        ({"stateReason": "REOPENED", "updatedAt": "1970-01-01T00:01:00Z"}, (True, 60)),
+        ({"state_reason": None, "updated_at": "1970-01-01T01:01:00.500+01:00"}, (False, 60.5)),
+        ({"state": "reopened"}, (True, 0)),
+        ({"updated_at": "yesterday"}, (None, 0)),
+    ],
+)
+def test_a_row_may_say_whether_its_issue_was_reopened_and_when_it_has_changed(row, signs):
+    assert read([issue(1, **row)]).signs["1"][1:] == signs
