@@ -1,11 +1,11 @@
-"""The page as an ASGI application: which address shows which view."""
+"""The web UI as an ASGI application, which routes each address to its view."""
 
 import asyncio
 from pathlib import Path
 
 from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import PlainTextResponse
-from nicegui import Client, app, ui
+from nicegui import app, ui
 
 from mesh.client import AsyncClient
 from mesh.local.errors import Forbidden
@@ -14,6 +14,7 @@ from mesh.web.board_search import Wanted
 from mesh.web.callers import TABS_LIMIT, Caller, sections_for, sees_everything
 from mesh.web.certificates import Certificates
 from mesh.web.guard import CALLER
+from mesh.web.tabs import CLOSED_S, RESENT_LIMIT, tabs_of
 from mesh.web.viewer import TROUBLES, Viewer
 from mesh.web.views.activity import ActivityView
 from mesh.web.views.actors import ActorsView, ActorView
@@ -39,16 +40,6 @@ BUILD_S = 30.0
 """How long a busy machine may take to build a view."""
 HOME_S = 2.0
 """How long the first page waits to learn whether the mesh has reactions."""
-RECONNECT_S = 15.0
-"""How long a view is kept for a tab that has lost its connection."""
-RESENT_LIMIT = 100
-"""Updates that such a tab can catch up on; with more it loads anew."""
-
-
-def _tabs_of(caller: Caller) -> int:
-    """Counts the pages that are kept for a token, including those that were left just now."""
-    owners = [tab.request.scope.get(CALLER) for tab in Client.instances.values()]
-    return sum(owner is not None and owner.grant.id == caller.grant.id for owner in owners)
 
 
 async def _has_reactions(folder: MeshFolder) -> bool:
@@ -66,7 +57,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str
     Args:
         folder: the mesh folder.
         decisions: where `mesh decide` keeps certificates.
-        examine: gives what `mesh doctor` finds.
+        examine: returns the findings of `mesh doctor`.
         crew: the crew on whose page it opens, if any.
     """
     certificates = Certificates(folder, decisions)
@@ -78,7 +69,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str
             caller: Caller | None = request.scope[CALLER]
             if caller is not None and (under or path) not in sections_for(caller.grant).values():
                 raise Forbidden("This view needs a token that was created with --all-runs.")
-            if caller is not None and _tabs_of(caller) >= TABS_LIMIT:
+            if caller is not None and len(tabs_of(caller)) >= TABS_LIMIT:
                 text = f"This token has {TABS_LIMIT} open tabs. Close some, and try again."
                 raise HTTPException(429, text, {"Retry-After": "60"})
 
@@ -224,7 +215,8 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
     ui.add_head_html(f"<style>{asset('chain.css')}{asset('markdown.css')}</style>", shared=True)
     ui.add_head_html(f"<style>{asset('map.css')}{asset('crew.css')}</style>", shared=True)
-    ui.add_head_html(f"<script>{asset('steady.js')}</script>", shared=True)
+    for script in ("steady.js", "connection.js", "errors.js"):
+        ui.add_head_html(f"<script>{asset(script)}</script>", shared=True)
     app.colors(primary="var(--accent)")
     site = FastAPI(openapi_url=None)
     ui.run_with(
@@ -234,7 +226,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str
         dark=None,
         language="en-US",
         binding_refresh_interval=None,
-        reconnect_timeout=RECONNECT_S,
+        reconnect_timeout=CLOSED_S,
         message_history_length=RESENT_LIMIT,
         gzip_middleware_factory=None,
         tailwind=False,

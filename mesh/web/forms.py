@@ -86,8 +86,11 @@ def form(
         nonlocal is_sent
         if is_sent:  # a double click
             return
-        is_sent = True
-        is_sent = await viewer.act(lambda: send(inputs.value()), problem.set_text)
+        is_sent, has_worked = True, False
+        try:
+            has_worked = await viewer.act(lambda: send(inputs.value()), problem.set_text)
+        finally:
+            is_sent = has_worked
         if is_sent and within is not None:
             within.close()
 

@@ -1,8 +1,7 @@
-"""One open tab: its connection to the mesh, and when its view is read again.
+"""Connects one open tab to the mesh, and decides when its view is read again.
 
-A view is read again when a peer of this machine has written an event, which costs the mesh nothing
-to find out. What happens on other hosts leaves no such sign, so there it is asked for regularly.
-A tab that is hidden or closed has no connection, and asks nothing.
+A view is read again when the event log of a local peer grows, which takes no request to find out.
+A mesh with other hosts is polled instead. A hidden or closed tab disconnects from the mesh.
 
 Nothing that a view has read is shared with other tabs, which may belong to other callers.
 """
@@ -34,27 +33,28 @@ from mesh.web.guard import CALLER, SIGN_OUT
 from mesh.web.hosting import as_found, health_of, hostless_warning
 from mesh.web.offers import Offers
 from mesh.web.skills import Skill
+from mesh.web.tabs import keep_while_lost
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
 
 TICK_S = 0.1
 PAUSE_S = 0.3
-"""Between two readings, at least; after a slow one as long as that took, up to `CALM_S`."""
+"""The shortest time between two readings. After a slow one, the pause is as long as it took."""
 CALM_S = 3.0
-"""Between two readings, at most."""
+"""The longest time between two readings."""
 AT_ONCE = 0.03
-"""What a reading answers that waits for its news by itself."""
+"""A reading that does its own waiting returns this, and is then repeated at once."""
 FIRST_S = 0.4
 """How long the first picture waits for its data."""
 HEALTH_S = 0.5
 """How often the processes of this machine's peers are looked at."""
 ANSWER_S = 15.0
 TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)
-"""What goes wrong without being a bug of the page; a timeout is an `OSError`."""
+"""The errors that are not bugs of the page. A timeout is an `OSError`."""
 TELL_VISIBILITY = """const tell = () => emitEvent('hidden', document.hidden);
 document.onvisibilitychange = tell; tell();"""
 Read = Callable[[], Awaitable[float | None]]
-"""Brings a part of a view up to date; may say in how many seconds it wants to again at last."""
+"""Updates a part of a view. It may return the most seconds to wait before it is called again."""
 T = TypeVar("T")
 
 
@@ -98,6 +98,8 @@ class Viewer:
         self._troubles: dict[Read, str] = {}
         self._gaps: dict[Read, gaps.Gaps] = {}
         self._draw_frame(section)
+        self._tab.on_exception(self._show_failure)
+        keep_while_lost(self._tab)
 
     def _draw_frame(self, section: str) -> None:
         ui.page_title(f"{section} · stigmesh")
@@ -131,7 +133,7 @@ class Viewer:
     # For views.
 
     async def show(self, *reads: Read) -> None:
-        """Has these called, each at its own pace, while somebody looks; waits for the first."""
+        """Repeat each reading while the tab is visible, and wait briefly for the first one."""
         self._reads = (*reads, self._read_status, self._show_health, self._read_questions)
         ui.on("hidden", lambda event: self._stop() if event.args else self._start())
         self._tab.on_connect(self._ask_whether_hidden)
@@ -143,11 +145,11 @@ class Viewer:
             await asyncio.wait_for(self._drawn.wait(), FIRST_S)
 
     def refresh(self) -> None:
-        """The view is read again at once."""
+        """Read the view again at once."""
         self._wishes += 1
 
     async def client(self) -> AsyncClient:
-        """The connection, which moves to another peer when its own is lost."""
+        """Return the tab's client, which fails over to another peer when its own is lost."""
         async with self._connecting:
             if self._client is None:
                 self._client = await self._loan.enter_async_context(
@@ -163,18 +165,18 @@ class Viewer:
             return await self._blocking.run(work)
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
-        """A question of the local protocol."""
+        """Send a request of the local protocol, and return its answer."""
         return await self.ask_with(verb, arguments)
 
     async def ask_with(self, verb: str, arguments: Any) -> Any:
-        """`ask` with the signature that a client's has."""
+        """Like `ask`, but with the signature of `AsyncClient.ask`."""
         async with asyncio.timeout(ANSWER_S):
             answer = await (await self.client()).ask(verb, arguments)
         gaps.note(answer, verb)
         return answer
 
     async def ask_typed(self, verb: str, **arguments: Any) -> Any:
-        """`ask` for a value that will be written again, which therefore has to keep its types."""
+        """Like `ask`, but keep the types of the values, so that they can be written again."""
         connect = self._caller.typed_client if self._caller else AsyncClient
         async with asyncio.timeout(ANSWER_S), connect(self.folder.path) as client:
             answer = await client.ask(verb, arguments)
@@ -182,7 +184,7 @@ class Viewer:
         return answer
 
     async def skill(self, named: str) -> Skill:
-        """What is known of ``name@version``."""
+        """Return the schemas and the description of the skill ``name@version``."""
         name, _, version = named.rpartition("@")
         return msgspec.convert(await self.ask("skill", skill=name, version=version), Skill)
 
@@ -197,7 +199,10 @@ class Viewer:
     async def act(
         self, do: Callable[[], Awaitable[str]], refused: Callable[[str], Any] | None = None
     ) -> bool:
-        """Changes the mesh, and says what came of it; whether it worked."""
+        """Run an action, show its outcome, and return whether it succeeded.
+
+        The reason for a failure goes to `refused`, or else into a notification.
+        """
         with self.main:  # the button may be gone by then
             try:
                 async with asyncio.timeout(ANSWER_S):
@@ -218,8 +223,16 @@ class Viewer:
         with self.main:
             ui.notify(warning, type="warning", multi_line=True, close_button="Close", timeout=0)
 
+    def _show_failure(self, error: Exception) -> None:
+        """Show an error that no handler of a button or a field has expected. NiceGUI logs it."""
+        said = f"This has failed unexpectedly ({error!r}), and may or may not have taken effect."
+        ui.notify(
+            f"{said} The terminal of “mesh ui” has the details.",
+            type="negative", multi_line=True, close_button="Close", timeout=0,
+        )  # fmt: skip
+
     def count_questions(self, told: dict[str, Any]) -> None:
-        """Takes an answer to ``questions``."""
+        """Update the header's count of open questions from an answer to ``questions``."""
         count = len(told["questions"]) + told["left"]
         self._questions.text = (
             (f"{count}+" if count else "?") if gaps.are_any() else str(count or "")

@@ -40,6 +40,8 @@ class ChatView:
         self._submitter = Submitter(name)
         self._unsent: list[tuple[str, str]] = []
         """The key and the text of the message that is being sent, and of those that follow it."""
+        self._heard = 0
+        """The number of the last message that the browser has sent or has been given back."""
         self.turns = Turns(viewer, self._draw)
         with viewer.main.classes("narrow chat"):
             with box("bar"):
@@ -56,7 +58,7 @@ class ChatView:
             self._problem = text(classes="notice bad").props("role=alert")
             with box("stack tight") as self._composer:
                 self._settings = Inputs("filters")
-                self._text = _Composer().on("say", self._submit)
+                self._text = _Composer().on("say", self._submit).on("recall", self._give_back)
             with box("bar"):
                 self._send = text("Send", "button primary", "button").props("type=button")
                 self._send.on("click", js_handler=f"() => getElement({self._text.id}).send()")
@@ -137,10 +139,24 @@ class ChatView:
         self._messages.show(messages)
         self._actor.visible = bool(messages and self._skill.actor)
 
+    def _is_new(self, number: int) -> bool:
+        """Acknowledge a message, and return whether this is its first arrival."""
+        is_new = number > self._heard
+        self._heard = self._text.props["heard"] = max(number, self._heard)
+        return is_new
+
+    def _give_back(self, event: GenericEventArguments) -> None:
+        """Put the messages that were lost with the connection back into the box."""
+        if lost := [str(said) for number, said in event.args if self._is_new(number)]:
+            self._text.run_method("restore", "\n".join(lost))
+            self._problem.text = "The connection was lost, so your message was not sent."
+
     async def _submit(self, event: GenericEventArguments) -> None:
         """Sends messages in their order. If one fails, it goes back with all that follow it."""
-        unsent = self._unsent
-        unsent.append((self._key.value or "", str(event.args)))
+        unsent, (number, said) = self._unsent, event.args
+        if not self._is_new(number):
+            return
+        unsent.append((self._key.value or "", str(said)))
         if len(unsent) > 1:
             return
         self._problem.text = ""
