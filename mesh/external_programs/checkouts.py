@@ -10,8 +10,8 @@ those that nobody holds. So checkouts that are used without a running process ne
 their own, which is not swept.
 
 Work that has not been delivered is never deleted. Before its checkout is removed, it is committed
-under `UNSAVED`. If a commit cannot hold it, the checkout stays. Files that git ignores do not count
-as work, and nor does anything in a checkout for tests.
+under `UNSAVED`. If a commit cannot hold it, the checkout stays. `leftovers` says which ignored
+files and inner repositories count as work. Nothing in a checkout for tests does.
 """
 
 import abc
@@ -37,6 +37,13 @@ from mesh.external_programs.clone_folders import read_log
 from mesh.external_programs.deleting import delete
 from mesh.external_programs.git import Check, GitFailed, NoPatch, fields, line, shown, unchecked
 from mesh.external_programs.guard import now
+from mesh.external_programs.leftovers.ignored_files import Ignored, ignored_entries, judge
+from mesh.external_programs.leftovers.inner_repositories import (
+    Submodule,
+    remote_has,
+    repository_at,
+    submodules_in,
+)
 from mesh.external_programs.preparation import (
     Preparation,
     SetupFailed,
@@ -53,6 +60,7 @@ from mesh.external_programs.snapshots import (
     Entry,
     Snapshot,
     View,
+    new_files,
     take_snapshot,
 )
 from mesh.external_programs.streams import LOOK_S
@@ -245,6 +253,7 @@ class Checkout(abc.ABC):
         sandbox = checkouts.sandbox
         self.room = sandbox and Room(sandbox, self._repository, self.path, state_folder())
         self._is_for_tests = checkouts.folder.name.startswith(FOR_TESTS)
+        self._published: dict[tuple[Submodule, str], bool | None] = {}
         self.notes: dict[str, Any] = {}
         with contextlib.suppress(ValueError):
             self.notes = json.loads(record.read())
@@ -300,9 +309,11 @@ class Checkout(abc.ABC):
                 run_setup(setup, self.cwd, told, self.fileno(), check, self.launcher(Needs(told)))
             if not self._is_for_tests:
                 view = self._view(check)
-                tree, inner = take_snapshot(view, self._index, self.base)
+                tree, inner, _ = take_snapshot(view, self._index, self.base)
                 made = {path: new for path, (_, new) in view.differences(self.base, tree).items()}
                 self.notes |= {"copied": copied, "prepared": made, "inner": inner}
+                with view.with_tracked(self._index, self.base) as own:
+                    self.notes["ignored"] = ignored_entries(own.run)
 
     def change(self, check: Check = unchecked) -> Change:
         """Return all changes since the base, whether they are committed, staged or neither.
@@ -310,7 +321,8 @@ class Checkout(abc.ABC):
         Work that a patch cannot hold is saved in the repository, and the change says so.
 
         Raises:
-            NoPatch: They are too large, or partly in a repository inside the checkout.
+            NoPatch: They are too large, or partly in a repository inside the checkout, or they move
+                a submodule to a commit that its remote lacks.
             GitFailed: They cannot be read.
         """
         view = self._view(check)
@@ -332,6 +344,9 @@ class Checkout(abc.ABC):
                     stdin=os.fsencode(paths),
                 )  # fmt: skip
             self.notes["continues"] = saved
+            message = line(view.run("cat-file", "commit", saved))
+            if dropped := re.search(r"^dropped: (.*)", message, re.MULTILINE):
+                self.notes["dropped"] = json.loads(dropped[1])
 
     def files(self, check: Check) -> tuple[str, str]:
         """Store the files that `change` would deliver, and return their base and their tree."""
@@ -345,22 +360,25 @@ class Checkout(abc.ABC):
             return fields(view.run(*words, "--ignore-submodules=all", self.base, "--"))
 
     def untracked(self, check: Check) -> list[str]:
-        """Return the new files that git does not ignore. This stores none of them."""
-        view = self._view(check).with_env(GIT_INDEX_FILE=str(self._index))
-        return fields(view.run("ls-files", "-z", "--others", "--exclude-standard"))
+        """Return the new files that its change would have. This stores none of them."""
+        view = self._view(check)
+        with view.with_tracked(self._index, self.base) as own:
+            return [*new_files(own)[0], *self._ignored(view).work]
 
     def put_back(self, commit: str, paths: Sequence[str], check: Check) -> None:
         """Make some files as a commit has them, and delete those that it lacks."""
-        view = self._view(check).with_env(GIT_INDEX_FILE=str(self._index))
+        view = self._view(check)
         for path in (self.path / each for each in paths):
             if path.parent.resolve().is_relative_to(self.path) and not path.is_dir():
                 path.unlink(missing_ok=True)
         had = fields(view.run("ls-tree", "-r", "-z", "--name-only", commit))
         if wanted := "".join(f"{path}\0" for path in sorted({*paths}.intersection(had))):
-            view.with_env(GIT_LITERAL_PATHSPECS="1").run(
-                "restore", "--worktree", f"--source={commit}", "--pathspec-from-file=-",
-                "--pathspec-file-nul", stdin=os.fsencode(wanted),
-            )  # fmt: skip
+            # A command that was killed may have left the index itself locked.
+            with view.with_tracked(self._index, self.base) as own:
+                own.with_env(GIT_LITERAL_PATHSPECS="1").run(
+                    "restore", "--worktree", f"--source={commit}", "--pathspec-from-file=-",
+                    "--pathspec-file-nul", stdin=os.fsencode(wanted),
+                )  # fmt: skip
 
     def stage(self, tree: str, index: Path, check: Check) -> None:
         """Write an index that has a tree, and that knows which files on the disk match it."""
@@ -489,37 +507,98 @@ class Checkout(abc.ABC):
     def _work(self, view: View) -> _Work:
         head = self._head(view)
         base, warnings = self._base_after_pulls(view, head)
-        snapshot = take_snapshot(view, self._index, self.base)
-        changed = view.differences(base, snapshot.tree)
+        ignored = self._ignored(view)
+        snapshot = take_snapshot(view, self._index, self.base, ignored.work)
+        tree = view.edited(snapshot.tree, self._moved(view, snapshot))
+        changed = view.differences(base, tree)
         prepared = {path: Entry(*entry) for path, entry in self.notes.get("prepared", {}).items()}
         copied = tuple(f"{path}/" for path in self.notes.get("copied", ()))
-        undone, left_out, mixed = {}, self._strays(view, snapshot), []
+        undone, left_out, mixed, clones = {}, self._strays(snapshot), [], []
         for path, (old, new) in changed.items():
             if new == prepared.get(path):
                 undone[path] = old
             elif f"{path}/".startswith(copied) and (old.mode == ABSENT or path in prepared):
                 undone[path], left_out[path] = old, new  # It may well hold secrets.
+            elif new.mode == REPOSITORY and (module := self._submodules(view, tree).get(path)):
+                self._check_published(view, path, module, new.id)
             elif new.mode == REPOSITORY:
-                raise _nested(path)
+                inner = repository_at(self.path / path)
+                if old.mode != ABSENT or not (inner and inner.is_a_copy()):
+                    raise _nested(path)
+                undone[path] = old
+                clones.append(path)
             elif path in prepared:
                 mixed.append(path)
-        if mixed:
-            warnings.append(f"the change includes what the setup has written to {listed(mixed)}")
+        named = {
+            "includes what the setup has written to {}": mixed,
+            "includes {}, which git ignores, because that looks like source": ignored.work,
+            "leaves out {}, which git ignores and the change does not use": ignored.doubtful,
+            "leaves out {}, which is only a clone of another repository": clones,
+            "leaves out {}, which belongs to another user and cannot be read": snapshot.unread,
+        }
+        warnings += [
+            f"the change {it.format(listed(paths))}" for it, paths in named.items() if paths
+        ]
         left_out = {path: entry for path, entry in left_out.items() if entry.mode != ABSENT}
-        return _Work(base, head, view.edited(snapshot.tree, undone), left_out, warnings)
+        return _Work(base, head, view.edited(tree, undone), left_out, warnings)
 
-    def _strays(self, view: View, snapshot: Snapshot) -> dict[str, Entry]:
+    def _ignored(self, view: View) -> Ignored:
+        """Judge the files that git ignores, apart from those of the preparation."""
+        prepared = {it.rstrip("/") for it in self.notes.get("ignored", ())}
+        with view.with_tracked(self._index, self.base) as own:
+            new = new_files(own)[0]
+            entries = [
+                it
+                for it in ignored_entries(own.run)
+                if prepared.isdisjoint(map(str, (Path(it), *Path(it).parents)))
+            ]
+            return (
+                judge(self.path, own.run, self.base, entries, new) if entries else Ignored([], [])
+            )
+
+    def _moved(self, view: View, snapshot: Snapshot) -> dict[str, Entry]:
+        """Return the submodules in which another commit was checked out, but not staged."""
+        earlier = {path: head for path, (head, *_) in self.notes.get("inner", {}).items()}
+        return {
+            path: Entry(REPOSITORY, head)
+            for path, (head, *_) in snapshot.inner.items()
+            if head not in ("", earlier.get(path))
+            and head not in self._commits_at(view, snapshot, path)
+        }
+
+    def _submodules(self, view: View, tree: str) -> dict[str, Submodule]:
+        try:
+            text = view.run("cat-file", "blob", f"{tree}:.gitmodules")
+        except GitFailed:
+            return {}
+        return submodules_in(self._repository, text)
+
+    def _check_published(self, view: View, path: str, module: Submodule, commit: str) -> None:
+        """Raise `NoPatch` unless another clone could fetch a submodule's commit."""
+        if (module, commit) not in self._published:
+            answer = remote_has(self._repository, module, commit, view.check)
+            self._published[module, commit] = answer
+        if (answer := self._published[module, commit]) is None:
+            inner = repository_at(self.path / path)
+            if inner and inner.has_fetched(commit):
+                return
+        if not answer:
+            raise NoPatch(
+                f"the submodule {shown(path)} is at the commit {commit[:12]}, which its remote "
+                f"{'is not known to have' if answer is None else 'does not have'}, so nobody else "
+                "could check it out: push that commit there first"
+            )
+
+    def _strays(self, snapshot: Snapshot) -> dict[str, Entry]:
         """Return the new files in the folders of submodules.
 
         Raises:
             NoPatch: A submodule has other changes.
         """
         strays: dict[str, Entry] = {}
-        for path, (head, files, is_edited) in snapshot.inner.items():
-            earlier_head, earlier, _ = self.notes.get("inner", {}).get(path, ("", {}, False))
+        for path, (_, files, is_edited) in snapshot.inner.items():
+            _, earlier, _ = self.notes.get("inner", {}).get(path, ("", {}, False))
             new = {name: it for name, it in files.items() if it != Entry(*earlier.get(name, "  "))}
-            if head and head != earlier_head and head not in self._commits_at(view, snapshot, path):
-                raise _nested(path)
             if new and is_edited:
                 raise _nested(path)
             strays |= {f"{path}/{name}": entry for name, entry in new.items()}
@@ -581,6 +660,8 @@ class Checkout(abc.ABC):
         if work.head != work.base or work.tree != line(trees):
             message = f"Unsaved changes of {self.name}\n\nbase-commit: {work.base}"
             message += f"\nwork: {self.notes['work']}" if "work" in self.notes else ""
+            if dropped := self.notes.get("dropped"):
+                message += f"\ndropped: {json.dumps(dropped)}"
             ref = self._save_as(view, "", self._commit(view, work.tree, message, work.head))
             self.forget_continued()
             notes.insert(

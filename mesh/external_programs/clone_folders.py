@@ -12,9 +12,8 @@ import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from mesh.external_programs.git import git, line
+from mesh.external_programs.git import git, line, quoted
 from mesh.external_programs.repositories import ID, Repository
-from mesh.external_programs.snapshots import quoted
 
 Settings = Sequence[tuple[str, str, str]]
 

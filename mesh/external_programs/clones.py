@@ -25,8 +25,8 @@ from mesh.external_programs.clone_folders import (
     without_credentials,
     write_folder,
 )
-from mesh.external_programs.git import Check, GitFailed, fields, git, line, shown, unchecked
-from mesh.external_programs.snapshots import OWN_SETTINGS, View, quoted
+from mesh.external_programs.git import Check, GitFailed, fields, git, line, quoted, shown, unchecked
+from mesh.external_programs.snapshots import OWN_SETTINGS, View
 
 PINNED = "refs/mesh/bases/"
 """The refs that keep `git gc` from deleting the objects that the clones borrow."""

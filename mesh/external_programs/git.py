@@ -101,3 +101,9 @@ def fields(printed: bytes) -> list[str]:
 def shown(path: str) -> str:
     """Return a path as text that can be encoded, whatever its bytes are."""
     return os.fsencode(path).decode(errors="replace")
+
+
+def quoted(path: Path | str) -> str:
+    """Return a text in the quotes that git takes in its settings and in lists of folders."""
+    text = os.fspath(path).replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'"{text}"'

@@ -1,7 +1,7 @@
 """Stores the files of a checkout as a tree, whatever its index and git's settings would hide.
 
 A snapshot works on a copy of the index, which says which files are tracked, and which of them a
-sparse checkout has left out. The contents of all other files come from the disk. Git is never run
+sparse checkout has left out. The contents of all other files come from the disk. No file is read
 with the settings of a repository inside the checkout, which could name programs.
 """
 
@@ -9,12 +9,14 @@ import contextlib
 import hashlib
 import os
 import shutil
+import stat
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesh.external_programs.git import Check, GitFailed, fields, git, line
+from mesh.external_programs.git import Check, fields, git, line, quoted
+from mesh.external_programs.leftovers.inner_repositories import InnerRepository, repository_at
 
 REPOSITORY, LINK, ABSENT = "160000", "120000", "000000"
 """The modes of a submodule, of a symbolic link, and of a path that a tree lacks."""
@@ -24,6 +26,8 @@ OWN_SETTINGS = {
     "core.trustctime": "true", "core.checkStat": "default", "core.untrackedCache": "false",
 }  # fmt: skip
 """What every call for a checkout overrides, because it could hide a change or run a program."""
+ASIDE = "unpushed-commits.patch"
+"""The name under which the stashes and abandoned commits of an inner repository are saved."""
 
 
 class Entry(NamedTuple):
@@ -55,10 +59,16 @@ class Inner(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The files of a checkout, and those in the folders of its submodules that are not empty."""
+    """The files of a checkout.
+
+    Attributes:
+        inner: What is in the folders of its submodules that are not empty.
+        unread: The new files that belong to another user, and cannot be read.
+    """
 
     tree: str
     inner: dict[str, Inner]
+    unread: list[str]
 
 
 class View(NamedTuple):
@@ -86,6 +96,14 @@ class View(NamedTuple):
                 shutil.copy2(source, Path(folder, "index"))
             yield self.with_env(GIT_INDEX_FILE=str(Path(folder, "index")))
 
+    @contextlib.contextmanager
+    def with_tracked(self, index: Path, base: str) -> Iterator["View"]:
+        """Yield a view with a copy of an index, or with a commit's files if that is gone."""
+        with self.with_index(index if (has_index := index.is_file()) else None) as view:
+            if not has_index:
+                view.run("read-tree", base)
+            yield view
+
     def differences(self, old: str, new: str) -> dict[str, Difference]:
         """Return where two trees differ."""
         words = ("diff-tree", "-r", "-z", "--no-renames", "--ignore-submodules=none", old, new)
@@ -107,17 +125,21 @@ class View(NamedTuple):
             self.run("update-index", "-z", "--index-info", stdin=os.fsencode(rows))
 
 
-def take_snapshot(view: View, index: Path, base: str) -> Snapshot:
-    """Store the files of a checkout, which has `index` and has begun at the commit `base`."""
+def take_snapshot(view: View, index: Path, base: str, ignored: Sequence[str] = ()) -> Snapshot:
+    """Store the files of a checkout, which has `index` and has begun at the commit `base`.
+
+    Of the new files that git ignores, only those in `ignored` are stored.
+    """
     view = view._replace(settings={**view.settings, "core.sparseCheckout": "false"})
-    has_index = index.is_file()
-    with view.with_index(index if has_index else None) as own:
-        if not has_index:
-            own.run("read-tree", base)
+    with view.with_tracked(index, base) as own:
         words = ("diff-index", "--cached", "-z", "--no-renames", "--ignore-submodules=none", base)
         staged = _differences(own.run(*words))
         submodules = _distrust(own, staged)
-        own.run("add", "--all")
+        unread = new_files(own)[1]
+        own.run("add", "--all", "--", *[f":(exclude,literal){it}" for it in unread])
+        if ignored:
+            paths = os.fsencode("".join(f"{path}\0" for path in ignored))
+            own.run("update-index", "--add", "--replace", "-z", "--stdin", stdin=paths)
         tree = line(own.run("write-tree", "--missing-ok"))
     changed = view.differences(base, tree)
     submodules |= {path: new for path, (_, new) in changed.items() if new.mode == REPOSITORY}
@@ -128,7 +150,38 @@ def take_snapshot(view: View, index: Path, base: str) -> Snapshot:
         if path not in staged and old.mode == new.mode and _is_blob(view.path / path, old.id)
     }
     inner = {path: found for path in submodules if (found := _look_into(view, path))}
-    return Snapshot(view.edited(tree, untouched), inner)
+    return Snapshot(view.edited(tree, untouched), inner, unread)
+
+
+def new_files(view: View) -> tuple[list[str], list[str]]:
+    """Return the new files that git does not ignore: those that can be read, and the others.
+
+    A repository without commits or without files counts as an ordinary folder. Git looks into it
+    once the index has a path there, so the view needs an index of its own.
+    """
+    while True:
+        found = fields(view.run("ls-files", "-z", "--others", "--exclude-standard"))
+        folders = {it: view.path / it for it in found if it.endswith("/")}
+        plain = [it for it, top in folders.items() if _is_empty(top) or not repository_at(top)]
+        if not plain:
+            break
+        empty = Entry("100644", line(view.run("hash-object", "-w", "--stdin")))
+        view.set({f"{it}{os.urandom(8).hex()}": empty for it in plain})
+    unread = [it for it in found if not _make_readable(view.path / it)]
+    return [it for it in found if it not in unread], unread
+
+
+def _make_readable(path: Path) -> bool:
+    try:
+        if not (path.is_symlink() or os.access(path, os.R_OK)):
+            path.chmod(path.stat().st_mode | stat.S_IRUSR)
+    except OSError:
+        return False
+    return True
+
+
+def _is_empty(folder: Path) -> bool:
+    return all(it.name == ".git" for it in folder.iterdir())
 
 
 def _differences(printed: bytes) -> dict[str, Difference]:
@@ -168,31 +221,36 @@ def _is_blob(path: Path, id: str) -> bool:
 
 def _look_into(outer: View, path: str) -> Inner | None:
     view = outer._replace(path=outer.path / path)
-    if view.path.is_symlink() or not view.path.is_dir() or not any(view.path.iterdir()):
+    if view.path.is_symlink() or not view.path.is_dir() or _is_empty(view.path):
         return None
-    head, index = "", view.path / ".git/index"
-    with contextlib.suppress(GitFailed):
-        # This runs no program, whatever that repository's settings say.
-        env = {"GIT_DIR": str(view.path / ".git"), "GIT_ALLOW_PROTOCOL": "none"}
-        words = ("rev-parse", "--git-path", "index", "--git-path", "objects", "HEAD")
-        found, objects, head = line(git(view.path, *words, env=env)).split("\n")
-        index = view.path / found
+    head, index, files = "", view.path / ".git/index", {}
+    if repository := repository_at(view.path):
+        head, index = repository.head, repository.index
         known = outer.env.get("GIT_ALTERNATE_OBJECT_DIRECTORIES", "")
-        places = os.pathsep.join(filter(None, [known, quoted(view.path / objects)]))
+        places = os.pathsep.join(filter(None, [known, quoted(repository.objects)]))
         view = view.with_env(GIT_ALTERNATE_OBJECT_DIRECTORIES=places)
+        files = _set_aside(view, repository)
     start = head or view.edited(None, {})
     snapshot = take_snapshot(view, index, start)
     changed = view.differences(start, snapshot.tree)
-    files = {name: new for name, (_, new) in changed.items()}
+    files |= {name: new for name, (_, new) in changed.items()}
     is_edited = any(old.mode != ABSENT or new.mode == REPOSITORY for old, new in changed.values())
     for name, deeper in snapshot.inner.items():
         files |= {f"{name}/{each}": entry for each, entry in deeper.files.items()}
-        expected = line(view.run("rev-parse", f"{snapshot.tree}:{name}"))
-        is_edited = is_edited or deeper.is_edited or deeper.head not in ("", expected)
+        is_edited = is_edited or deeper.is_edited
+        is_moved = deeper.head not in ("", line(view.run("rev-parse", f"{snapshot.tree}:{name}")))
+        # One that is merely behind its parent, which has been moved, holds no work.
+        if is_moved and (moved := repository_at(view.path / name)) and not moved.is_a_copy():
+            files[name], is_edited = Entry(REPOSITORY, deeper.head), True
     return Inner(head, files, is_edited)
 
 
-def quoted(path: Path | str) -> str:
-    """Return a text in the quotes that git takes in its settings and in lists of folders."""
-    text = os.fspath(path).replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return f'"{text}"'
+def _set_aside(view: View, repository: InnerRepository) -> dict[str, Entry]:
+    """Store the commits that would vanish with an inner repository, as a file with their diffs."""
+    rows = repository.own_commits(is_aside=True)
+    # The third parent of a stash has its untracked files.
+    asked = "".join(f"{' '.join(it)}\n" for row in rows for it in (row[:2], row[3:4]) if it)
+    words = ("diff-tree", "--stdin", "--root", "-r", "--patch", "--binary")
+    if not (patch := asked and view.run(*words, stdin=asked.encode())):
+        return {}
+    return {ASIDE: Entry("100644", line(view.run("hash-object", "-w", "--stdin", stdin=patch)))}

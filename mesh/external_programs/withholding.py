@@ -76,17 +76,21 @@ class Secrets:
 
 
 def drop_oversized(checkout: Checkout, check: Check) -> list[str]:
-    """Undo the largest files until a patch can hold the others, and return their paths."""
-    sizes, dropped = _sizes(checkout, check), []
+    """Undo the largest files until a patch can hold the others, and return their paths.
+
+    Those include what was undone earlier, also in the saved work that the checkout continues.
+    """
+    sizes, dropped = _sizes(checkout, check), [*checkout.notes.get("dropped", ())]
     while sum(sizes.values()) > BLOB_LIMIT // 4:  # A patch is less than four times their size.
         try:
             checkout.change(check)
             break
         except TooLarge:
             dropped.append(path := max(sizes, key=sizes.__getitem__))
+            checkout.note(dropped=dropped)
             checkout.put_back(checkout.base, [path], check)
             del sizes[path]
-    return dropped
+    return [*dict.fromkeys(dropped)]
 
 
 def _sizes(checkout: Checkout, check: Check) -> dict[str, int]:

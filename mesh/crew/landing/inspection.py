@@ -2,13 +2,17 @@
 
 import contextlib
 import re
+import tempfile
 from collections import Counter
+from pathlib import Path
 
 from mesh.crew.records import Checked
 from mesh.crew.repository import Repository
 from mesh.crew.settings import TEST_RUNNERS, TESTS, Settings
 from mesh.external_programs.changes import MARK, listed
-from mesh.external_programs.git import GitFailed, shown
+from mesh.external_programs.git import GitFailed, shown, unchecked
+from mesh.external_programs.leftovers.ignored_files import rules_for
+from mesh.external_programs.snapshots import OWN_SETTINGS, View
 
 LARGE_BYTES = 1_000_000
 _KEY_START = "-----BEGIN [A-Z0-9 ]*PRIVATE KEY"
@@ -20,15 +24,15 @@ def inspect(repository: Repository, settings: Settings, base: str, tree: str) ->
     """Return what a person has to see in a change, and whether the branch's own tests are due."""
     paths = repository.changes(base, tree)
     inside = f"{settings.folder}/" * (settings.folder != ".")
+    added = repository.added(base, tree)
     found = {
         "it changes protected files": [*repository.changes(base, tree, settings.protected)],
         f"it changes files outside {settings.folder}": [
             path for path in paths if not path.startswith(inside)
         ],
         "it adds a private key": _new_keys(repository, base, tree),
-        "it adds files of over 1 MB": [
-            path for path, size in repository.added(base, tree).items() if size > LARGE_BYTES
-        ],
+        "it adds files of over 1 MB": [path for path, size in added.items() if size > LARGE_BYTES],
+        "it adds files that git ignores": _ignored(repository, tree, [*added]),
     }
     concerns = [f"{what}: {listed(names)}" for what, names in found.items() if names]
     is_due = _alters_tests(repository, settings, base, tree)
@@ -68,6 +72,23 @@ def _alters_tests(repository: Repository, settings: Settings, base: str, tree: s
         return False
     tests, runners = (repository.changes(base, tree, globs) for globs in (TESTS, TEST_RUNNERS))
     return any(it != "A" or path not in tests or path in runners for path, it in changed.items())
+
+
+def _ignored(repository: Repository, tree: str, paths: list[str]) -> list[str]:
+    """Return the paths that a tree's own ``.gitignore`` files, or the user's excludes, match."""
+    if not paths:
+        return []
+    around = {str(it / ".gitignore") for path in paths for it in Path(path).parents}
+    files = sorted(it for it in around if "\n" not in it)
+    asked = "".join(f"{tree}:{it}\n" for it in files)
+    rows = repository.git("cat-file", "--batch-check=%(objecttype)", stdin=asked)
+    with tempfile.TemporaryDirectory(prefix="mesh-ignored-") as folder:
+        for name, row in zip(files, rows.split("\n"), strict=True):
+            if row == "blob":
+                (file := Path(folder, name)).parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(repository.text(tree, name).encode())
+        view = View(Path(folder), {"GIT_DIR": str(repository.shared)}, OWN_SETTINGS, unchecked)
+        return [*rules_for(view.run, paths)]
 
 
 def _new_keys(repository: Repository, base: str, tree: str) -> list[str]:

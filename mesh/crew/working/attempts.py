@@ -250,7 +250,7 @@ class Attempt:
         short = clipped(summary, SUMMARY_BYTES)
         text = message(draft.backlog, draft, self._name, short, report.subject, draft.trailers)
         hooked = self._patiently(clone, partial(hooks.run, clone, parent, text, self._told))
-        self._withhold(clone)
+        report = msgspec.structs.replace(report, dropped=self._withhold(clone))
         if hooked.is_broken:
             return msgspec.structs.replace(report, ending="failed", words=hooked.refusal, retries=0)
         if hooked.refusal:

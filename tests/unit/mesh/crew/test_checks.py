@@ -40,6 +40,17 @@ def test_a_person_has_to_see_a_new_key_a_large_file_and_a_file_outside_the_folde
     assert found(shop, {"README": ""}).concerns == []
 
 
+def test_a_person_has_to_see_a_new_file_that_git_ignores(shop):
+    base = shop.commit("Ignore", {".gitignore": "lib/\n*.sql\n"})
+    shop.write({".git/info/exclude": "mine\n", "db/.gitignore": "!*.sql\n"})
+    shop.write(dict.fromkeys(["web/lib/a.js", "db/a.sql", "mine", ":odd"], ""))
+    shop.git("add", "--force", "--all")
+
+    checked = inspect(Repository(shop.top), Settings(), base, shop.git("write-tree"))
+
+    assert checked.concerns == ["it adds files that git ignores: mine, web/lib/a.js"]
+
+
 def test_the_branchs_own_tests_are_due_unless_a_change_only_adds_tests(shop):
     assert found(shop, {"tests/test_a.py": "1", "a.py": ""}).old_tests == ""
     assert found(shop, {"tests/test_a.py": "2"}).old_tests == "due"

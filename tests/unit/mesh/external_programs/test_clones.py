@@ -9,11 +9,7 @@ from mesh.external_programs.clones import Clones, UnusableFilter
 from mesh.external_programs.git import NoPatch, UnknownBase
 from mesh.external_programs.preparation import SetupFailed
 from tests.support.processes.commands import git, repository, sh, unsaved
-
-
-@pytest.fixture
-def repo(git_home):
-    return repository(git_home / "repo")
+from tests.unit.mesh.external_programs.scripts import after
 
 
 @pytest.fixture
@@ -22,22 +18,6 @@ def host(repo):
     sh(repo.parent, "git clone -q repo host; git -C host remote set-url origin ../repo")
     sh(repo, "echo newer > newer; git add .; git commit -qm Newer")
     return repo.parent / "host"
-
-
-@pytest.fixture
-def vendored(repo):
-    repository(repo.parent / "lib")
-    sh(repo, "git submodule add -q ../lib vendor; git commit -qm Vendor")
-    return repo
-
-
-def after(script, repo, base="HEAD"):
-    checkout = Clones(repo, "attempts").add("task", base)
-    try:
-        sh(checkout.path, script)
-        return checkout.change()
-    finally:
-        checkout.remove()
 
 
 def test_a_stash_and_another_branch_are_private_and_saved(repo):
@@ -182,21 +162,6 @@ def test_clones_for_tests_are_swept_without_saving(repo):
     (clone.path / "new").touch()
     clone.release()
     assert (clones.sweep(), unsaved(repo), clone.path.exists()) == ([], [], False)
-
-
-@pytest.mark.parametrize("script", ["", "git submodule update -q --init"])
-def test_new_files_in_a_submodules_folder_are_saved(vendored, script):
-    change = after(f"{script}\necho work > vendor/new; touch new", vendored)
-    assert (change.files, "lacks vendor/new" in change.missing[0]) == (["new"], True)
-    assert git(vendored, "show", f"{unsaved(vendored)[0]}:vendor/new") == "work"
-
-
-@pytest.mark.parametrize(
-    "script", ["echo x > old", "git commit -qm On --allow-empty; cd ..; git add vendor"]
-)
-def test_a_changed_submodule_fails(vendored, script):
-    with pytest.raises(NoPatch, match="vendor is a repository of its own"):
-        after(f"git submodule update -q --init; cd vendor; {script}", vendored)
 
 
 def test_a_link_that_points_out_of_the_checkout_warns(repo):
