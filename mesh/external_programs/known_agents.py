@@ -15,7 +15,7 @@ from mesh.external_programs.agent_events import (
     GeminiEvents,
     OpenCodeEvents,
 )
-from mesh.external_programs.sandbox import accounts
+from mesh.external_programs.sandbox import accounts, nesting
 from mesh.external_programs.sandbox.access import Access, home_folder
 from mesh.external_programs.sandbox.accounts import Account
 
@@ -43,6 +43,7 @@ class KnownAgent(NamedTuple):
         variables: Returns the variables that it needs, given those that it would get.
         model_in: Returns the model of its settings, given its variables and its command.
         requests_in: Returns the usage of each request that it has recorded in its folder.
+        fitted: Returns its command as this host can run it, or raises a `ValueError`.
     """
 
     words: Sequence[str]
@@ -56,6 +57,7 @@ class KnownAgent(NamedTuple):
     variables: Callable[[Mapping[str, str]], dict[str, str]] = lambda env: {}
     model_in: Callable[[Mapping[str, str], Sequence[str]], str] = lambda env, words: ""
     requests_in: Callable[[Path], list[Any]] = lambda folder: []
+    fitted: Callable[[nesting.Start], list[str]] = lambda start: list(start.words)
 
 
 def _opencode_variables(env: Mapping[str, str]) -> dict[str, str]:
@@ -97,6 +99,7 @@ KNOWN_AGENTS = {
         folder_flag="--add-dir",
         model_in=codex_records.configured_model,
         requests_in=codex_records.requests_in,
+        fitted=nesting.fit_codex,
     ),
     "claude": KnownAgent(
         _CLAUDE,
@@ -106,6 +109,7 @@ KNOWN_AGENTS = {
         accounts.CLAUDE,
         _claude_allowing,
         budget_flag="--max-budget-usd",
+        fitted=nesting.fit_claude,
     ),
     "gemini": KnownAgent(
         [*_GEMINI, "auto_edit"],
@@ -116,6 +120,7 @@ KNOWN_AGENTS = {
         lambda commands, folder: [
             f"--allowed-tools=run_shell_command({each})" for each in (*commands, *_READING_GIT)
         ],
+        fitted=nesting.fit_gemini,
     ),
     "opencode": KnownAgent(
         _OPENCODE,

@@ -44,6 +44,7 @@ from mesh.external_programs.known_agents import (
 from mesh.external_programs.output import FORMATS, Format, Output
 from mesh.external_programs.sandbox.access import Access
 from mesh.external_programs.sandbox.launcher import Needs, Sandbox, require_sandbox
+from mesh.external_programs.sandbox.nesting import Start
 from mesh.external_programs.transcripts import Transcript
 from mesh.external_programs.workplaces import BASE, Workplace
 from mesh.local.errors import BudgetExceeded
@@ -129,10 +130,11 @@ def command_runner(
         fields = {name: field or known.fields.get(name, "") for name, field in fields.items()}
         stdin, output = stdin or "prompt", output or "jsonl"
         reserve, model = reserve or {"usd": RESERVED_USD}, model or _model_in(given)
+        whole = {**os.environ, **(env or {})}
         if not given or given[0].startswith("-"):
             usual = usual_words(known, folder, may_run, access)
             given = completed(known, usual, given, model, reserve.get("usd"))
-        whole = {**os.environ, **(env or {})}
+            given = known.fitted(Start(given, whole, folder, access is not None))
         env, model = (
             {**(env or {}), **known.variables(whole)},
             model or known.model_in(whole, given),

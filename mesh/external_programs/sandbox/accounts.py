@@ -137,7 +137,8 @@ CLAUDE = Account(
 GEMINI = Account(
     [Folder(".gemini", "GEMINI_CLI_HOME", ".gemini",
             ("settings.json", "*.md", ".env", "google_accounts.json", "installation_id", "agents",
-             "commands", "extensions", "policies", _SKILLS),
+             "commands", "extensions", "policies", _SKILLS,
+             "gemini-credentials.json"),  # It is encrypted, so no refresh can be merged into it.
             ("oauth_creds.json",))],
     ("GEMINI_*", "GOOGLE_API_KEY", "GOOGLE_CLOUD_*", "GOOGLE_GEMINI_*", "GOOGLE_GENAI_*",
      "GOOGLE_VERTEX_*"),

@@ -10,7 +10,8 @@ import shutil
 import stat
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -140,11 +141,15 @@ def command(mounts: Mounts, cwd: Path, words: Sequence[str]) -> list[str]:
     It has no ``--die-with-parent``, which would take the command's grace period away. Its guard
     ends it, and has also given it a session without a terminal.
     """
+    return [*_isolated(), *mounts.words(), "--chdir", str(cwd), "--", *words]
+
+
+def _isolated() -> list[str]:
     # Root needs this capability to make a sandbox inside the sandbox, as Codex does.
     kept = ["--cap-add", "CAP_SETFCAP"] * (os.geteuid() == 0)
     return [
         shutil.which("bwrap") or "bwrap", "--unshare-user", "--unshare-pid", "--unshare-ipc",
-        "--cap-drop", "ALL", *kept, *mounts.words(), "--chdir", str(cwd), "--", *words,
+        "--cap-drop", "ALL", *kept,
     ]  # fmt: skip
 
 
@@ -174,6 +179,40 @@ def _tried(program: str) -> Unavailable | None:
         "let bubblewrap make user namespaces, which Docker forbids by default, as does Ubuntu "
         "without the AppArmor profile bwrap-userns-restrict",
     )
+
+
+def failure_for_agents(is_confined: bool) -> str:
+    """Return why a program cannot make a sandbox without a network, in ours or outside, or ""."""
+    if sys.platform != "linux":
+        return ""
+    program = shutil.which("bwrap")
+    return _tried_as_agent(program, is_confined) if program else "bubblewrap is not installed"
+
+
+@functools.cache
+def _tried_as_agent(program: str, is_confined: bool) -> str:
+    words = [program, "--unshare-user", "--unshare-pid", "--unshare-net", "--ro-bind", "/", "/"]
+    return failure_of([*words, "--", "/bin/sh", "-c", ":"], os.environ, is_confined=is_confined)
+
+
+def failure_of(words: Sequence[str], env: Mapping[str, str], *, is_confined: bool) -> str:
+    """Run a trial in an empty folder, and return why it fails, or "".
+
+    One that `is_confined` has the namespaces of a sandbox but all files, so it must be trusted.
+    """
+    around = [*_isolated(), "--dev-bind", "/", "/", "--proc", "/proc", "--"] * is_confined
+    try:
+        with tempfile.TemporaryDirectory() as folder:
+            ran = subprocess.run(
+                [*around, *words], cwd=folder, env=env, stdin=subprocess.DEVNULL,
+                capture_output=True, timeout=PROBE_S, check=False,
+            )  # fmt: skip
+    except subprocess.TimeoutExpired:
+        return f"{words[0]} has not ended within {PROBE_S:g} s"
+    except OSError as error:
+        return str(error)
+    said = ran.stderr.decode(errors="replace").strip()[-300:]
+    return (said or f"exit status {ran.returncode}") if ran.returncode else ""
 
 
 @functools.cache

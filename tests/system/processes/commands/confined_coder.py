@@ -1,6 +1,8 @@
 """Has a real coding agent run one test file and a formatter in a crew's sandbox.
 
-    unshare … python -m tests.system.processes.commands.confined_coder PROGRAM FOLDER
+    unshare … python -m tests.system.processes.commands.confined_coder PROGRAM HOST FOLDER
+
+On the HOST `flat`, no sandbox can be made inside another.
 
 Codex has an expired login, whose refresh token works only once. It is then run outside too.
 """
@@ -14,9 +16,10 @@ import time
 from pathlib import Path
 
 from tests.support.crews.project import Project
+from tests.support.processes.sandboxes import forbid_nesting
 from tests.system.processes.commands.scripted_coder import ANSWER, Model, serve
 
-KEY = "a made-up key"
+KEY, CONNECTED = "a made-up key", "connected"
 TEST = "import unittest\nclass T(unittest.TestCase):\n    def test(self): pass\n"
 
 
@@ -61,13 +64,19 @@ def log_in(home, url):
     os.environ["CODEX_REFRESH_TOKEN_URL_OVERRIDE"] = f"{url}/token"
 
 
-def main(program, home):
-    log_in(home, serve(Provider, home))
+def main(program, host, home):
+    log_in(home, url := serve(Provider, home))
+    if host == "flat":
+        os.environ["PATH"] = f"{forbid_nesting(home / 'bin')}:{os.environ['PATH']}"
+        settings = home / ".codex/config.toml"
+        settings.write_text(f'sandbox_mode = "workspace-write"\n{settings.read_text()}')
+    connect = f"import socket; socket.create_connection(('127.0.0.1', {url.rpartition(':')[2]}))"
+    peek = f'cat {home}/key; python -c "{connect}" 2> /dev/null && echo {CONNECTED}'
     (home / "key").write_text(KEY)
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     with Project(home) as shop:
         files = {"test_one.py": TEST, "test_two.py": TEST, "shop.py": "TEA=1\n"}
-        shop.commit("Shop", files | {"peek": f"cat {home}/key", ".gitignore": "__pycache__\n"})
+        shop.commit("Shop", files | {"peek": peek, ".gitignore": "__pycache__\n"})
         shop.backlog("Tidy up")
         seen = shop.run("--agent", program, "--test", "python -m unittest").ends().events[-1]
         seen["served"] = [*Provider.served]
@@ -87,4 +96,4 @@ def main(program, home):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]))
+    main(sys.argv[1], sys.argv[2], Path(sys.argv[3]))

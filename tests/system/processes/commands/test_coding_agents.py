@@ -71,11 +71,14 @@ def test_a_crew_lands_a_change_that_one_agent_has_revised_for_another(coder, rev
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("program", TARIFFS)
-def test_a_confined_agent_runs_a_test_and_a_formatter_with_its_own_model(program, tmp_path):
-    seen = run_apart(confined_coder, program, needs=[program, "bwrap"], home=tmp_path)
+@pytest.mark.parametrize(
+    ("program", "host"), [*((it, "usual") for it in TARIFFS), ("codex", "flat")]
+)
+def test_a_confined_agent_runs_a_test_and_a_formatter_with_its_own_model(program, host, tmp_path):
+    seen = run_apart(confined_coder, program, host, needs=[program, "bwrap"], home=tmp_path)
     assert "Ran 1 test" in seen["report"]
     assert confined_coder.KEY not in seen["report"]
+    assert (confined_coder.CONNECTED in seen["report"]) == (program != "codex")
     assert seen["formatted"] == "TEA = 1"
     assert set(seen["served"]) == {MODELS[program]}
     # OpenCode does not report the request for its session's title.

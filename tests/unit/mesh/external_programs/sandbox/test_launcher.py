@@ -179,6 +179,15 @@ def test_only_an_agent_gets_its_login_and_only_its_refresh_comes_back(
     assert not (home / ".codex/AGENTS.md").exists()
 
 
+def test_gemini_gets_the_key_that_its_dialog_has_saved(clone_of, home):
+    write(home / ".gemini", {"gemini-credentials.json": "0a:1b:2c"})
+    clone, script = clone_of(), "cd ~/.gemini && cat gemini-* && echo > gemini-credentials.json"
+
+    assert said(clone, script, accounts.GEMINI) == "0a:1b:2c"
+    assert said(clone, "ls ~/.gemini") == ""
+    assert (home / ".gemini/gemini-credentials.json").read_text() == "0a:1b:2c"
+
+
 def test_an_agent_sees_the_projects_settings_as_the_user_has_them(clone_of, repo):
     write(repo, {".claude/settings.json": "user", ".claude/settings.local.json": "local"})
     clone = clone_of()
