@@ -20,6 +20,8 @@ HOSTS = "hosts"
 FOLLOWED = "base"
 KNOWN_AGENT = "known-agent"
 """A host at which a known agent has worked. Unlike the header, no later run takes this back."""
+SANDBOX = "sandbox"
+"""The hosts that require a sandbox for the tests of their changes."""
 BATCH = 64
 """How many entries are written at once, so that the largest fit into one request."""
 
@@ -51,6 +53,16 @@ class CrewBoard:
     def put_known_agents_host(self, host: str) -> None:
         """Store that."""
         self.client.board.put(self.names.key(KNOWN_AGENT), host)
+
+    def confining_hosts(self) -> list[str]:
+        """Return the hosts that require a sandbox. Release 0.7 has stored only a known agent's."""
+        if (hosts := self.client.board.get(self.names.key(SANDBOX))) is None:
+            return [*filter(None, [self.known_agents_host()])]
+        return msgspec.convert(hosts, list[str])
+
+    def put_confining_hosts(self, hosts: list[str]) -> None:
+        """Store those."""
+        self.client.board.put(self.names.key(SANDBOX), hosts)
 
     def item(self, id: str) -> Item | None:
         """Return an item, or None if the backlog has never had it."""

@@ -11,6 +11,7 @@ from mesh import Cancelled, Context, MeshError
 from mesh.crew import agreement
 from mesh.crew.board import ITEMS, CrewBoard
 from mesh.crew.branches import Branch
+from mesh.crew.confinement import sandbox_overruled
 from mesh.crew.errors import Unreachable
 from mesh.crew.records import Item, Names, Order
 from mesh.crew.repository import Repository
@@ -61,12 +62,8 @@ class Host:
 
     def overruled(self) -> str:
         """Return why this run must stop, if another host has changed the crew's rules, or ""."""
-        is_exposed = self.branch.remote and self.settings.is_unconfined_by_default
-        if is_exposed and (other := self.board.known_agents_host()):
-            return (
-                f"a known agent has joined the crew at {other}, and this run has no sandbox for "
-                "the tests of its changes. Run the crew again to get one, or pass --no-sandbox"
-            )
+        if self.branch.remote and (why := sandbox_overruled(self.settings, self.board)):
+            return why
         header = self.board.header()
         if header is None or not (names := agreement.differences(header, self.agreed)):
             return ""

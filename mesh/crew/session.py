@@ -20,7 +20,7 @@ from mesh.crew.backlog.live import LiveBacklog
 from mesh.crew.backlog.reading import name_of
 from mesh.crew.board import CrewBoard
 from mesh.crew.branches import adopted_base, open_base, open_branch, usual_base
-from mesh.crew.confinement import ADVICE, check_sandbox
+from mesh.crew.confinement import ADVICE, SandboxRule, check_sandbox
 from mesh.crew.errors import CrewError, Unreachable, is_passing
 from mesh.crew.home import Home
 from mesh.crew.host import Host
@@ -41,7 +41,6 @@ from mesh.crew.working.hooks import try_hooks
 from mesh.crew.working.lending import lender
 from mesh.external_programs.changes import listed
 from mesh.external_programs.git import GitFailed, unchecked
-from mesh.external_programs.sandbox.access import Access
 
 DRAIN_S = 86_400.0
 """An attempt has its own timeout, and stopping it would waste what it has cost."""
@@ -128,6 +127,10 @@ class Session:
         if not settings.agents:
             raise CrewError(f"a crew needs an agent: add --agent codex, or [agents.NAME] in {FILE}")
         check_sandbox(settings)
+        self._here = f"{socket.gethostname()}:{repository.top}"
+        self._sandbox_rule = SandboxRule(
+            self._here, is_shared=bool(self.branch.remote), is_forced=is_forced
+        )
         self._commands = {name: Command(name, settings, repository) for name in settings.agents}
         self._checks, self.home = Checks(repository, settings), Home(repository)
         self.home.claim(settings.backlog, file)
@@ -159,22 +162,14 @@ class Session:
             yield CrewBoard(client, Names(crew))
 
     def confine_tests(self, folder: Path) -> None:
-        """Give the tests a sandbox if a known agent has worked for the crew, at any host.
+        """Give the tests a sandbox if the crew's changes need one.
 
-        This comes before the first test, because the branch may have that agent's code already.
+        This comes before the first test, because the branch may have such a change already.
         """
-        if not (self.branch.origin and self.settings.is_unconfined_by_default):
+        if not self.branch.origin or self.settings.sandbox is not None:
             return
         with self._looking(folder) as board:
-            if not (other := board.known_agents_host()):
-                return
-        self.settings = msgspec.structs.replace(self.settings, sandbox=Access())
-        try:
-            check_sandbox(self.settings)
-        except CrewError as error:
-            raise CrewError(
-                f"a known agent has worked for this crew at {other}, and {error}"
-            ) from None
+            self.settings = self._sandbox_rule.followed(self.settings, board)
         self._checks = Checks(self._repository, self.settings)
 
     def check_repository(self, folder: Path) -> None:
@@ -395,7 +390,7 @@ class Session:
     def _share_settings(self) -> None:
         """Make this host's rules the crew's, unless that would undo another host's change."""
         board, settings, crew = self.board, self.settings, self.board.names.crew
-        earlier, here = board.header(), f"{socket.gethostname()}:{self._repository.top}"
+        earlier, here = board.header(), self._here
         rules, others = self._host.agreed, agreement.digests(settings.shared)
         if earlier is not None and self.branch.remote:
             # Release 0.6 has kept no memory of a host's last run but the header.
@@ -421,8 +416,7 @@ class Session:
             crew, settings.backlog, self._repository.top.name, settings.branch, settings.budget,
             others | agreement.digests(rules), here, self._host.began, rules,
         )  # fmt: skip
-        if settings.has_known_worker:
-            board.put_known_agents_host(here)
+        self._sandbox_rule.share(settings, board)
         board.client.board.put(board.names.header, msgspec.to_builtins(header))
         with self.home.changing() as memory:
             memory.rules[crew] = remembered

@@ -156,11 +156,6 @@ class Settings(msgspec.Struct, frozen=True):
         return any(self.agents[name].agent for name in self.workers)
 
     @property
-    def is_unconfined_by_default(self) -> bool:
-        """Whether the tests have no sandbox, although the user has not asked for that."""
-        return self.sandbox is None and not self.waives_sandbox
-
-    @property
     def judges(self) -> list[str]:
         """The agents that may decide on a change to the tests, if there are no reviewers."""
         return [] if self.reviewers else [name for name, it in self.agents.items() if it.agent]

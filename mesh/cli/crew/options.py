@@ -40,7 +40,7 @@ SandboxOption = Annotated[
     typer.Option(
         "--sandbox/--no-sandbox",
         help="Whether agents, `setup`, hooks and tests are confined to their clones. By default "
-        "they are with a known agent, and the tests also if another host has one. A command of "
+        "they are with a known agent, and the tests also if another host's are. A command of "
         "your own is confined if crew.toml has [sandbox].",
         show_default=False,
     ),

@@ -152,7 +152,7 @@ def test_a_second_host_finishes_what_a_killed_one_has_pushed(shop, origin, other
 
 
 @needs_sandbox
-def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_says_so(shop, other):
+def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_changes_the_rule(shop, other):
     leak, test = other.notes / "leak", "[ ! -e a.sh ] || sh a.sh"
     done = json.dumps({"type": "item.completed", "item": {"type": "agent_message", "text": "DONE"}})
     shop.write({"../bin/codex": f"#!/bin/sh\necho 'touch {leak}; true' > a.sh; echo '{done}'\n"})
@@ -167,7 +167,7 @@ def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_says_s
         first = other.run("--dir", folder)
         first.until("a", "working")
         shop.run("--dir", folder, "--agent", "codex").ends()
-        assert "a known agent has joined" in first.ends(1).events[-1]["halted"]
+        assert "need a sandbox" in first.ends(1).events[-1]["halted"]
 
         other.backlog("A", "B")
         other.configure({"bob": WRITES}, branch="origin/crew", test=test)
@@ -175,7 +175,9 @@ def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_says_s
         assert not leak.exists()
 
         other.backlog("A", "B", "C")
-        other.run("--no-sandbox").ends()
+        assert "--force" in other.run("--no-sandbox").ends(2).stderr
+        assert not leak.exists()
+        other.run("--no-sandbox", "--force").ends()
         assert leak.exists()
 
 

@@ -4,9 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.crew.confinement import check_sandbox, sandbox_report
+from mesh.crew.board import CrewBoard
+from mesh.crew.confinement import SandboxRule, check_sandbox, sandbox_report
 from mesh.crew.errors import CrewError
 from mesh.crew.host import Host
+from mesh.crew.records import Names
 from mesh.crew.settings import read_settings
 
 
@@ -34,19 +36,73 @@ def test_the_sandbox_is_on_for_a_known_agent_or_if_it_is_asked_for(
     assert (report and report["outside"]) == outside
 
 
-@pytest.mark.parametrize(
-    ("known_at", "flag", "stops"),
-    [("bob", None, True), ("", None, False), ("bob", False, False), ("bob", True, False)],
-)
-def test_a_run_without_a_sandbox_stops_for_another_hosts_known_agent_unless_it_has_waived_that(
-    tmp_path, known_at, flag, stops
-):
-    board = SimpleNamespace(header=lambda: None, known_agents_host=lambda: known_at)
-    settings, branch = settings_of(tmp_path, "", ["./own"], flag), SimpleNamespace(remote="origin")
+OWN, KNOWN = "./own", "codex"
 
-    why = Host(settings, None, branch, board, dict).overruled()
 
-    assert ("a known agent has joined the crew at bob" in why) == bool(why) == stops
+class Entries(dict):
+    put = dict.__setitem__
+
+
+@pytest.fixture
+def hosts(tmp_path, monkeypatch):
+    """Give the hosts of one crew. They share a blackboard, and start as a run does."""
+    monkeypatch.setattr("mesh.crew.confinement.require_sandbox", lambda instead: None)
+    board = CrewBoard(SimpleNamespace(board=Entries()), Names("crew"))
+
+    def start(name, agent, flag=None, *, is_forced=False, is_shared=True):
+        rule = SandboxRule(name, is_shared=is_shared, is_forced=is_forced)
+        settings = rule.followed(settings_of(tmp_path, "", [agent], flag), board)
+        rule.share(settings, board)
+        host = Host(settings, None, SimpleNamespace(remote="origin" * is_shared), board, dict)
+        assert not host.overruled()
+        return host
+
+    return SimpleNamespace(start=start, board=board)
+
+
+@pytest.mark.parametrize(("agent", "flag"), [(KNOWN, None), (OWN, True)])
+def test_once_one_host_has_a_sandbox_no_other_tests_without_one(hosts, agent, flag):
+    silent, waiving = hosts.start("bob", OWN), hosts.start("cy", OWN, False)
+
+    hosts.start("ann", agent, flag)
+
+    assert all("the changes of ann need a sandbox" in it.overruled() for it in (silent, waiving))
+    assert hosts.start("bob", OWN).settings.sandbox is not None
+    with pytest.raises(CrewError, match=r"changes of ann need a sandbox.*--force"):
+        hosts.start("cy", OWN, False)
+
+
+def test_a_host_takes_back_only_its_own_need_unless_it_is_forced(hosts):
+    ann, _ = hosts.start("ann", OWN, True), hosts.start("bob", OWN, True)
+    with pytest.raises(CrewError, match="changes of ann need"):
+        hosts.start("bob", OWN, False)
+    assert hosts.start("cy", OWN, is_forced=True).settings.sandbox is not None
+
+    hosts.start("bob", OWN, False, is_forced=True)
+
+    assert "turned the crew's sandbox off" in ann.overruled()
+    assert hosts.start("bob", OWN, False).settings.sandbox is None
+    hosts.start("ann", OWN, True)
+    assert hosts.start("ann", OWN).settings.sandbox is None
+
+
+def test_a_known_agent_without_a_sandbox_binds_only_the_hosts_that_say_nothing(hosts):
+    hosts.start("ann", KNOWN, False)
+
+    assert hosts.start("bob", OWN).settings.sandbox is not None
+    assert hosts.start("cy", KNOWN, False).settings.sandbox is None
+    assert hosts.start("ann", KNOWN, False).settings.sandbox is None
+
+
+def test_in_a_crew_of_release_0_7_the_host_of_a_known_agent_requires_a_sandbox(hosts):
+    hosts.board.put_known_agents_host("ann")
+
+    assert hosts.start("bob", OWN).settings.sandbox is not None
+    with pytest.raises(CrewError, match="changes of ann need"):
+        hosts.start("cy", OWN, False)
+    assert hosts.start("moved", KNOWN, False, is_shared=False).settings.sandbox is None
+    hosts.board.put_known_agents_host("ann")
+    assert hosts.start("ann", KNOWN, False).settings.sandbox is None
 
 
 def test_the_variables_that_a_test_might_miss_are_named(tmp_path, monkeypatch):
