@@ -152,7 +152,7 @@ def test_a_second_host_finishes_what_a_killed_one_has_pushed(shop, origin, other
 
 
 @needs_sandbox
-def test_a_known_agents_code_runs_unconfined_at_another_host_only_if_that_changes_the_rule(shop, other):
+def test_a_known_agents_code_runs_unconfined_at_another_host_only_with_force(shop, other):
     leak, test = other.notes / "leak", "[ ! -e a.sh ] || sh a.sh"
     done = json.dumps({"type": "item.completed", "item": {"type": "agent_message", "text": "DONE"}})
     shop.write({"../bin/codex": f"#!/bin/sh\necho 'touch {leak}; true' > a.sh; echo '{done}'\n"})
