@@ -158,7 +158,7 @@ async def consult(ctx: Context) -> None:
     await ctx.call(deliberate, user="u")
 
 
-def test_it_holds_for_the_voters_of_a_turn_that_the_run_has_called(mesh):
+def test_a_bill_includes_the_voters_of_a_turn_that_the_run_has_called(mesh):
     run = mesh.client.options(budget={"usd": 5}).submit(consult)
     run.result()
     assert mesh.client.task(run.id)["spent"]["usd"] == sum(paid) == 5

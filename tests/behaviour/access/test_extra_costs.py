@@ -82,7 +82,7 @@ def assert_complete(bill):
 
 @pytest.mark.parametrize("of_principal", [None, TINY])
 @pytest.mark.parametrize("of_run", [{"calls": 100}, TINY])
-def test_they_are_on_every_bill_and_no_limit_counts_them(mesh, of_run, of_principal):
+def test_extra_costs_are_on_every_bill_and_no_limit_counts_them(mesh, of_run, of_principal):
     token = mesh.client.tokens.create("ada", principal="ada", budget=of_principal, skills="*")
     ada = mesh.connect(token=token.token).options(budget=of_run)
     run = ada.submit("everything")
@@ -101,7 +101,7 @@ def test_they_are_on_every_bill_and_no_limit_counts_them(mesh, of_run, of_princi
     assert sum(it.get("own_unpriced", {}).get(UNKNOWN, 0) for it in lines) == sent.count(UNKNOWN)
 
 
-def test_those_of_a_turns_voters_and_chains_are_billed_to_its_caller_once(mesh):
+def test_extra_costs_of_a_turns_voters_and_chains_are_billed_to_its_caller_once(mesh):
     run = mesh.client.options(budget=TINY).submit("delegate")
     run.result()
     mesh.run(5)
@@ -110,7 +110,7 @@ def test_those_of_a_turns_voters_and_chains_are_billed_to_its_caller_once(mesh):
 
 
 @pytest.mark.parametrize("after", [3, 5, 7, 11])
-def test_they_are_billed_once_across_a_change_of_leader(mesh, after):
+def test_extra_costs_are_billed_once_across_a_change_of_leader(mesh, after):
     ada = mesh.connect(token=mesh.client.tokens.create("ada", principal="ada", skills="*").token)
     run = ada.options(budget=TINY).submit("everything", seconds=1)
     mesh.run_until(lambda: len(sent) >= after)

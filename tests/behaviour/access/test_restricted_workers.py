@@ -157,7 +157,7 @@ def test_steps(kind, needed):
     assert needed in (NEVER, OWN_POSTS) or guard.screen(keep(kind))
 
 
-def test_its_own_caller_can_be_asked_and_its_rate_limits_are_its_own():
+def test_a_restricted_worker_may_ask_its_caller_and_has_its_own_rate_limits():
     guard = running(grant_of())
     assert guard.screen(keep("ask", role=""))
     assert guard.screen(keep("limit", "openai")).label == "~partner/openai"
@@ -233,7 +233,7 @@ def test_jobs(fields, needed):
 
 
 @pytest.mark.parametrize("parent", ["mine", "another"])
-async def test_it_scores_its_own_calls_for_its_own_principal(parent, monkeypatch):
+async def test_a_restricted_worker_scores_its_own_calls_for_its_own_principal(parent, monkeypatch):
     class Scoring(WorkerRequest):
         async def ask_raw(self, verb, arguments):
             return encode_value({"parent": parent} if verb == "task" else arguments)

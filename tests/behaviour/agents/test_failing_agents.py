@@ -28,7 +28,7 @@ def test_every_task_reaches_the_healthy_agent(layout, strategy):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_it_is_avoided_until_it_works_again(layout):
+def test_a_failing_agent_is_avoided_until_it_works_again(layout):
     ann = Coder("ann", layout, error=broken, usd=0.001, retries=0)
     bob = Coder("bob", layout, seconds=1, retries=0)
     with mesh_of(layout, ann, bob) as mesh:

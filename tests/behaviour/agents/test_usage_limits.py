@@ -13,7 +13,7 @@ def limit(seconds):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_its_tasks_go_to_a_busy_rival_without_using_a_retry(layout):
+def test_the_tasks_of_a_paused_agent_go_to_a_busy_rival_without_using_a_retry(layout):
     ann = Coder("ann", layout, error=limit(3600), usd=0.001, retries=0)
     bob = Coder("bob", layout, seconds=3, retries=0)
     with mesh_of(layout, ann, bob) as mesh:

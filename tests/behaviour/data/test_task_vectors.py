@@ -236,7 +236,9 @@ def test_a_task_that_waits_moves_to_a_peer_that_has_the_writes():
 
 
 @pytest.mark.parametrize(("way", "seconds"), [("peek", 600), ("book_and_look", 20), ("child", 20)])
-def test_it_becomes_a_dead_letter_whose_redrive_goes_on_without_them(monkeypatch, way, seconds):
+def test_a_task_with_missing_writes_becomes_a_dead_letter_and_its_redrive_goes_on(
+    monkeypatch, way, seconds
+):
     if seconds < 600:
         monkeypatch.setattr(missing_writes, "PATIENCE_NS", seconds * SECOND_NS)
     with lagging(2000) as mesh:

@@ -185,7 +185,7 @@ def test_an_agent_that_has_just_gone_is_awaited_and_then_missing(way, returns):
         (3, {"to": "peer-1"}, "leave out `to`"),
     ],
 )
-def test_it_is_refused_before_anybody_is_paid(jurors, options, text):
+def test_an_impossible_panel_is_refused_before_anybody_is_paid(jurors, options, text):
     caller = "workflow" if jurors else "plain"
     with (
         LocalMesh(peers=1, agents=[lead, *jury()[:jurors]], dead_letters=[caller]) as mesh,
@@ -315,7 +315,7 @@ def test_a_voter_can_ask_every_agent(way):
         assert mesh.client.decide("poll").choice == "abc"
 
 
-def test_it_is_refused_until_the_upgrade_is_finalised(monkeypatch):
+def test_a_panel_is_refused_until_the_upgrade_is_finalised(monkeypatch):
     monkeypatch.setitem(INTRODUCED, "tasks.panel-labels", NEWEST_VERSION + 1)
     with hosting(lead, *jury(), dead_letters=["plain"]) as mesh:
         with pytest.raises(TaskFailed, match="mesh upgrade finalize"):

@@ -96,7 +96,7 @@ def test_a_rename_waits_until_its_author_says_what_is_meant(kind, fix, agent):
     assert len(paid) == INVOICES * (1 if fix in ("keep", "skip") else 2) + 1
 
 
-def test_one_that_is_added_beside_the_old_one_does_not_wait(kind):
+def test_a_name_that_is_added_beside_the_old_one_does_not_wait(kind):
     paid = []
     with TokenMesh(agents=paying(kind, paid, "pay")) as mesh:
         pay_all(kind, mesh)
@@ -120,7 +120,7 @@ def test_another_agents_newcomer_waits_only_while_the_old_agent_is_down(kind):
     assert len(paid) == 2 * INVOICES
 
 
-def test_one_that_another_has_continued_holds_no_newcomer_up():
+def test_a_dropped_name_that_another_has_continued_does_not_hold_up_a_new_one():
     kind, paid = Reactions(), []
     with TokenMesh(agents=paying(kind, paid, "pay")) as mesh:
         pay_all(kind, mesh)

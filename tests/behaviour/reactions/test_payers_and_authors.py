@@ -113,7 +113,7 @@ def test_a_batch_of_several_owners_is_its_reactions_own_cost(names, usd, terms):
 
 @pytest.mark.parametrize("terms", [{"budget": {"usd": 9}}, {"principal": "house"}])
 @pytest.mark.parametrize("how", ["token", "principal", "post"])
-def test_it_waits_for_a_payer_if_one_of_them_has_a_budget_and_says_so(how, terms):
+def test_a_batch_of_several_owners_waits_for_a_payer_if_one_of_them_has_a_budget(how, terms):
     agent, sent = mailer()
     with TokenMesh(peers=3, agents=agent, seed=1) as mesh:
         for name, usd in ("ada", 5), ("bob", None), ("cy", None):

@@ -181,7 +181,7 @@ def test_a_write_back_yields_to_an_edit_and_revives_nothing(table, path):
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_it_is_refused_until_it_says_what_becomes_of_an_expiry(table, path):
+def test_a_write_back_is_refused_until_it_says_what_becomes_of_the_expiry(table, path):
     for key, before, after, refusal in cells(table, path, "unstated"):
         assert after == before, key
         assert all(each in refusal for each in ("`keep_ttl=True`", "`ttl=`", "`ttl=None`")), key

@@ -100,7 +100,7 @@ def test_an_owners_erasure_has_to_be_told_about_the_runs_that_others_pay_for(mes
     ]
 
 
-def test_they_are_found_on_disk_and_on_several_pages(monkeypatch):
+def test_caused_runs_are_found_on_disk_and_across_several_pages(monkeypatch):
     monkeypatch.setattr(related_runs, "PAGE", 1)
     with LocalMesh(agents=[agent], peers=3) as mesh:
         run = ran(mesh, "quokka", seconds=900)

@@ -96,7 +96,7 @@ def test_a_result_that_builds_on_a_warned_call_has_a_warning_too(agent, key):
 
 
 @pytest.mark.parametrize("peers", [1, 3])
-def test_so_does_one_that_finds_such_a_call_by_its_key(agent, peers):
+def test_a_workflow_that_joins_a_call_by_its_key_gets_that_calls_warning(agent, peers):
     @agent.workflow(strict=True)
     async def basket(ctx: Context) -> str:
         return await ctx.options(key="k").call("order")

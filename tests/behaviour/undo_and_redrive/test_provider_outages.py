@@ -73,7 +73,9 @@ def test_only_the_request_is_repeated_and_nothing_is_undone(agent, peers, fault)
 
 
 @pytest.mark.parametrize(("options", "seconds"), [({}, 600), ({"provider_wait": 60}, 60)])
-def test_it_gives_up_in_time_although_its_peer_restarts(agent, options, seconds):
+def test_a_run_stops_waiting_for_its_provider_in_time_although_its_peer_restarts(
+    agent, options, seconds
+):
     agent.workflow(**options)(order)
     with waiting(agent) as (mesh, run):
         began = mesh.now
@@ -174,7 +176,7 @@ async def undoing_by_hand(ctx: Context) -> None:
 @pytest.mark.parametrize(
     "handler", [with_own_retries, unrepeatable, giving_up, beside_another_failure, undoing_by_hand]
 )
-def test_it_fails_where_a_repeat_is_unwanted_or_unsafe(agent, handler):
+def test_a_run_fails_instead_of_waiting_where_a_repeat_is_unwanted_or_unsafe(agent, handler):
     agent.workflow(name="flow")(handler)
     with local_mesh(agent) as mesh:
         told = ended(mesh, mesh.client.submit("flow"))

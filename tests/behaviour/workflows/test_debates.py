@@ -175,7 +175,7 @@ def test_a_failed_debater_drops_out_and_is_named(mesh, lost):
 
 
 @pytest.mark.parametrize(("judge", "by"), [(None, "vote"), ("sure", "judge")])
-def test_those_who_are_left_reach_no_agreement(mesh, judge, by):
+def test_a_debate_that_has_lost_a_debater_is_not_reported_as_an_agreement(mesh, judge, by):
     how = {"agents": ["broken", "sure", "sure"], "judge": judge}
     end = mesh.client.submit("tallied", how=how).outcome()
     assert (end.value, end.incomplete) == (["hold", by, 1], True)

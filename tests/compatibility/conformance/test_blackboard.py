@@ -176,7 +176,7 @@ def frozen() -> dict[str, dict[str, str]]:
     return read
 
 
-def test_what_is_made_today_are_the_frozen_bytes(frozen: dict[str, dict[str, str]]) -> None:
+def test_the_present_encoding_matches_the_frozen_bytes(frozen: dict[str, dict[str, str]]) -> None:
     assert made() == {name: each for name, each in frozen.items() if name != "older"}
 
 

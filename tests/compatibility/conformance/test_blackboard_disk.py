@@ -90,7 +90,7 @@ def frozen() -> list[str]:
     return read
 
 
-def test_what_is_written_today_are_the_frozen_bytes(frozen: list[str]) -> None:
+def test_the_present_disk_format_matches_the_frozen_bytes(frozen: list[str]) -> None:
     assert steps() == frozen
 
 

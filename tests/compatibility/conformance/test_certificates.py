@@ -231,7 +231,7 @@ def test_the_electorate_is_not_vouched_for_by_itself() -> None:
 
 
 @pytest.mark.parametrize("n", [4, 5, 6, 7, 8])
-def test_a_signature_fewer_than_a_quorum_is_none(n: int) -> None:
+def test_a_certificate_with_one_signature_less_than_a_quorum_is_refused(n: int) -> None:
     said: dict[int, SignedVote] = dict.fromkeys(range(n), ("ship",))
     assert read(made(said, n=n)).tally.status == "certified"
     with pytest.raises(CertificateRefused, match="quorum"):
@@ -283,7 +283,7 @@ def test_a_certificate_of_31_electors_has_room_for_a_request_of_200_bytes() -> N
     assert len(file.certificate) - len(request) + 200 <= CERTIFICATE_LIMIT
 
 
-def test_so_has_one_of_a_panel_of_30_of_them() -> None:
+def test_the_certificate_of_a_panel_of_30_fits_the_size_limit() -> None:
     said: dict[int, SignedVote] = {
         elector: ("ship",) if elector > 10 else (f"answer {elector}", f"other {elector}")
         for elector in range(31)

@@ -73,6 +73,6 @@ FROZEN: list[tuple[msgspec.Struct, str]] = [
 
 
 @pytest.mark.parametrize(("message", "frozen"), FROZEN, ids=lambda each: type(each).__name__)
-def test_its_bytes_never_change(message: msgspec.Struct, frozen: str) -> None:
+def test_the_bytes_of_each_message_never_change(message: msgspec.Struct, frozen: str) -> None:
     assert encode(message).hex() == frozen
     assert msgspec.msgpack.decode(bytes.fromhex(frozen), type=type(message)) == message

@@ -126,7 +126,7 @@ def finalise(mesh):
         mesh.use(name)
 
 
-def test_it_loses_nothing_and_ends_with_few_links():
+def test_an_upgraded_large_mesh_loses_nothing_and_ends_with_few_links():
     with mesh_folder() as folder:
         mesh = Upgrade(folder)
         mesh.older.mesh("up", "--peers", str(len(NAMES)), "--electors", "7", *AGENTS, "--detach")

@@ -62,7 +62,7 @@ def test_whoever_knows_the_meshs_id_alone_can_check_it(count: int) -> None:
     assert len(encoded) <= CHAIN_LIMIT, "it fits where credentials go"
 
 
-def test_of_the_first_root_it_is_written_as_it_always_was() -> None:
+def test_a_chain_of_the_first_root_keeps_its_original_encoding() -> None:
     decoded, _, _ = decode_chain(chain(ROOTS[0]))
     assert msgspec.msgpack.decode(encode_chain(decoded.issuer, decoded.peer))[0] == "chain"
     assert len(msgspec.msgpack.decode(chain(ROOTS[0]))) == 3
@@ -83,7 +83,7 @@ def test_words_that_somebody_bent_or_left_out_lead_nowhere() -> None:
         assert verify(encode_chain(decoded.issuer, decoded.peer, roots)) == "unknown-root"
 
 
-def test_a_successor_that_did_not_agree_is_none() -> None:
+def test_a_successor_that_did_not_sign_its_consent_is_an_unknown_root() -> None:
     decoded, _, _ = decode_chain(chain(*ROOTS[:2]))
     (word,) = decoded.roots
     said = msgspec.msgpack.decode(word.body)

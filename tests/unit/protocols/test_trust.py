@@ -115,7 +115,7 @@ def test_an_issuers_credential_shown_by_somebody_else_is_a_forgery() -> None:
     assert take(Trust(OURS.mesh), seal(PEER, borrowed)) is Verdict.FORGED
 
 
-def test_another_meshs_authority_is_none_here() -> None:
+def test_the_authorities_of_another_mesh_are_not_trusted() -> None:
     trust = Trust(OURS.mesh)
     assert take(trust, seal(THEIRS.root, Revocation(PEER.peer, 0, "", 0))) is Verdict.FORGED
     theirs = THEIRS.keyring(1)
@@ -127,7 +127,7 @@ def test_a_revocation_names_a_key_or_a_serial(subject: bytes, serial: int) -> No
     assert take(Trust(OURS.mesh), OURS.revocation(subject, serial)) is Verdict.FORGED
 
 
-def test_what_is_known_changes_nothing() -> None:
+def test_a_known_revocation_changes_nothing() -> None:
     trust = trust_of(OURS.revocation(PEER.peer, by=ISSUER))
     changes = trust.changes
     assert take(trust, OURS.revocation(PEER.peer, by=OTHER_ISSUER)) is Verdict.KNOWN

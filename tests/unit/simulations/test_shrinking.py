@@ -15,7 +15,7 @@ needed = st.lists(st.frozensets(st.integers(0, 30), min_size=1, max_size=4), min
 
 
 @given(needed)
-def test_what_is_left_fails_and_nothing_of_it_can_go(causes: list[frozenset[int]]) -> None:
+def test_the_shrunk_input_still_fails_and_is_minimal(causes: list[frozenset[int]]) -> None:
     def fails(items: tuple[int, ...]) -> bool:
         return any(cause <= set(items) for cause in causes)
 
@@ -26,11 +26,11 @@ def test_what_is_left_fails_and_nothing_of_it_can_go(causes: list[frozenset[int]
         assert not fails(tuple(other for other in left if other != item))
 
 
-def test_what_fails_by_itself_shrinks_to_nothing() -> None:
+def test_a_failure_that_needs_no_input_shrinks_to_nothing() -> None:
     assert ddmin(range(9), lambda items: True) == ()
 
 
-def test_of_many_few_are_found_in_few_tries() -> None:
+def test_two_causes_among_many_are_found_in_few_tries() -> None:
     tries = 0
 
     def fails(items: tuple[int, ...]) -> bool:

@@ -108,7 +108,7 @@ def test_a_certified_outcome_is_true_in_every_world(text: str, n: int) -> None:
 
 @pytest.mark.parametrize("n", ALL_N)
 @pytest.mark.parametrize("text", [rule for rule in RULES if not rule.endswith(VETOES)])
-def test_what_only_leans_is_untrue_in_some_world(text: str, n: int) -> None:
+def test_a_leaning_outcome_is_wrong_in_some_possible_world(text: str, n: int) -> None:
     rule, f = parse_rule(text), tolerated(n)
     for seen, left_out in scenes(n):
         result = tally(rule, n, f, answers_of(seen))
@@ -192,7 +192,7 @@ def _completions(choices: list[bytes], missing: int) -> Iterator[list[bytes]]:
         "supermajority:2/3:fakes:vetoes", "supermajority:2001/3000", "supermajority:²/3",
     ],
 )  # fmt: skip
-def test_a_rule_that_is_none_is_refused(text: str) -> None:
+def test_an_invalid_rule_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"rule|fraction|supermajority"):
         parse_rule(text)
 

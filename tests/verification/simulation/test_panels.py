@@ -35,7 +35,7 @@ def test_a_voter_that_keeps_silent_stops_no_panel_and_chooses_none() -> None:
 
 
 @pytest.mark.slow
-def test_it_is_on_its_panels_as_often_as_anybody() -> None:
+def test_a_cheating_elector_is_on_its_panels_as_often_as_anybody() -> None:
     coverage = met(range(100, 130))
     share = coverage[WANTED] / (coverage[WANTED] + coverage[UNWANTED])
     assert 0.4 < share < 0.74, "three to five of seven vote"

@@ -157,7 +157,7 @@ def test_others_take_over_with_all_that_was_acknowledged(seed: int) -> None:
     assert mesh.agents.accused == []
 
 
-def test_what_was_signed_before_it_means_nothing_after_it() -> None:
+def test_signatures_from_before_a_recovery_count_for_nothing_after_it() -> None:
     mesh = Mesh(9)
     mesh.put(7, 1, b"before")
     mesh.stop(5)

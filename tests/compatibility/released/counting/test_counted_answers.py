@@ -15,7 +15,7 @@ def test_an_earlier_run_replays_as_it_ran():
     replay(HISTORY, agent)
 
 
-def test_it_would_not_under_the_present_rules(monkeypatch):
+def test_the_run_does_not_replay_under_the_present_rules(monkeypatch):
     monkeypatch.setattr(Rule.TALLY, "since", 0)
     with pytest.raises(ReplayMismatch):
         replay(HISTORY, agent)

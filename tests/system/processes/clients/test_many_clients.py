@@ -49,7 +49,7 @@ def test_two_hundred_threads_lose_nothing_and_leave_nothing_behind(probes: Local
 
 
 @pytest.mark.slow
-def test_so_do_two_hundred_clients_of_one_event_loop(probes: LocalMesh) -> None:
+def test_two_hundred_async_clients_of_one_event_loop_get_their_results(probes: LocalMesh) -> None:
     before = _descriptors(probes)
     results: dict[int, list[Any]] = {}
 

@@ -55,7 +55,7 @@ def until_said(process: "subprocess.Popen[str]", word: str) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_who_is_asked_twice_to_stop_hastens_and_closes_its_files(
+def test_a_peer_that_is_asked_twice_to_stop_hurries_and_closes_its_files(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     mesh = LocalMesh(tmp_path / ".mesh")

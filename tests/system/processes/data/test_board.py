@@ -204,7 +204,7 @@ def test_an_acknowledged_put_survives_kill_nine_of_all(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_who_takes_the_place_of_a_peer_whose_folder_was_lost_has_all(tmp_path: Path) -> None:
+def test_a_peer_that_replaces_one_whose_folder_was_lost_has_all_entries(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         with mesh.client("peer-3") as client:
             assert client.board.put("kept", 1).replicated

@@ -82,7 +82,9 @@ def test_an_elector_on_an_older_copy_of_its_folder_conflicts_with_nobody(tmp_pat
         assert accusations(mesh.path) == []
 
 
-async def test_who_signs_twice_is_shown_by_all_and_after_a_restart(tmp_path: Path) -> None:
+async def test_an_elector_that_signs_twice_is_shown_by_all_peers_and_after_a_restart(
+    tmp_path: Path,
+) -> None:
     with local_mesh(tmp_path, 4, [str(JUDGES)]) as mesh:
         marks, gate = tmp_path / "marks", tmp_path / "gate"
         found: list[Decision] = []

@@ -79,7 +79,7 @@ def test_one_of_four_dies_and_returns_and_two_are_missed(four: LocalMesh) -> Non
 
 
 @pytest.mark.slow
-def test_what_may_still_be_settled_is_said_so_and_can_be_read_back(four: LocalMesh) -> None:
+def test_a_write_with_an_unknown_outcome_is_reported_and_can_be_read_back(four: LocalMesh) -> None:
     with four.client("peer-1") as client:
         strong = client.board.strong
         for name in ("peer-3", "peer-4"):

@@ -49,7 +49,7 @@ def _waits_for_electors(client: Client, task: str) -> bool:
     return "3 of 5 electors are alive" in (client.why(task)["waits_for"] or "")
 
 
-def test_who_is_paused_under_its_lease_has_a_lower_token_and_a_result_that_does_not_count(
+def test_a_holder_that_is_paused_past_its_lease_has_a_lower_token_and_its_result_is_dropped(
     bank: LocalMesh, tmp_path: Path
 ) -> None:
     with bank.client("peer-1") as client:

@@ -82,7 +82,7 @@ def test_a_map_of_5000_outlives_the_home_of_its_client(tmp_path: Path, blow: Blo
 
 @pytest.mark.slow
 @pytest.mark.parametrize("blow", BLOWS.values(), ids=BLOWS)
-def test_so_do_those_of_coroutines(tmp_path: Path, blow: Blow) -> None:
+def test_an_async_map_gets_all_its_results_despite_lost_peers(tmp_path: Path, blow: Blow) -> None:
     async def main(mesh: LocalMesh) -> None:
         async with AsyncClient(dir=mesh.path) as client:
             ends: dict[int, Outcome] = {}

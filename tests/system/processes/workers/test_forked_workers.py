@@ -93,7 +93,9 @@ def test_a_forked_worker_finds_all_as_a_new_interpreter_does(tmp_path: Path) -> 
         mesh.down()
 
 
-def test_what_it_shares_with_its_peer_does_not_count_against_its_memory(tmp_path: Path) -> None:
+def test_memory_that_a_forked_worker_shares_with_its_peer_does_not_count_against_its_limit(
+    tmp_path: Path,
+) -> None:
     with (
         local_mesh(tmp_path, 1, [write_agent(tmp_path / "agents")]) as mesh,
         mesh.client() as client,
@@ -118,7 +120,7 @@ def test_an_agents_modules_may_have_the_names_of_a_peers(tmp_path: Path) -> None
         assert [one.call("is_forked"), two.call("is_forked")] == [False, ON_LINUX]
 
 
-def test_it_ends_with_its_peer_and_holds_no_lock_of_it(tmp_path: Path) -> None:
+def test_a_forked_worker_ends_with_its_peer_and_holds_none_of_its_locks(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 1, [write_agent(tmp_path / "agents")]) as mesh:
         (worker,) = mesh.workers("peer-1")
         worker.suspend()  # so that it cannot see its socket close

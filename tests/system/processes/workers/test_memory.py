@@ -50,7 +50,7 @@ def test_the_limit_of_up_is_for_agents_that_do_not_say(mesh: LocalMesh) -> None:
             client.call("hold_megabytes", megabytes=200)
 
 
-def test_an_amount_that_is_none_is_refused_before_anything_is_made(tmp_path: Path) -> None:
+def test_an_invalid_memory_limit_is_refused_before_the_folder_is_made(tmp_path: Path) -> None:
     folder = tmp_path / ".mesh"
     words = ["--dir", str(folder), "--json"]
     wrong = finish(start_cli("up", "-n", "1", "--memory", "lots", "--detach", *words))

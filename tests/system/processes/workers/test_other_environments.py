@@ -134,7 +134,7 @@ def test_agents_for_trio_are_told_where_there_is_none(tmp_path: Path, equipped: 
     assert f'{equipped} has no trio, which loop="trio" needs' in ran.stderr
 
 
-def test_agents_that_ask_for_several_interpreters_or_none_plainly_are_told(tmp_path: Path) -> None:
+def test_conflicting_computed_or_missing_interpreters_are_refused(tmp_path: Path) -> None:
     two = "Agent('a', python='x/python')\nAgent('b', python='y/python')\n"
     assert "share a process, but ask for" in refusal(tmp_path, two)
     computed = "import sys\nAgent('a', python=sys.executable + '3')\n"

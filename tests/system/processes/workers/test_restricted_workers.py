@@ -243,7 +243,7 @@ async def spender(ctx: Context, way: str) -> None:
 WAYS = ["call", "actor", "vote", "write", "post", "event", "child's write"]
 
 
-def test_its_callers_budget_covers_what_its_requests_cause(house, tmp_path):
+def test_a_callers_budget_covers_the_work_that_a_restricted_worker_causes(house, tmp_path):
     (tmp_path / "spender.py").write_text(SPENDER)
     made = house.tokens.invite_workers(
         "unlimited", skills="spender", calls="spend*", actors="support:bob", topics="costly",
@@ -257,7 +257,7 @@ def test_its_callers_budget_covers_what_its_requests_cause(house, tmp_path):
             run.result(PATIENCE_S)
 
 
-def test_its_budget_covers_what_its_requests_cause(house, tmp_path):
+def test_a_restricted_workers_budget_covers_the_work_that_it_causes(house, tmp_path):
     (tmp_path / "spender.py").write_text(SPENDER)
     made = house.tokens.invite_workers(
         "spender", skills="spender", calls="spend*", actors="support:bob", topics="costly",

@@ -15,7 +15,7 @@ def test_of_two_drawn_the_less_loaded_is_taken_and_the_busiest_never() -> None:
     assert "busiest" not in taken
 
 
-def test_a_single_one_is_taken_and_of_none_there_is_no_choice() -> None:
+def test_least_loaded_takes_a_single_candidate_and_refuses_an_empty_dict() -> None:
     assert least_loaded({"only": 7}, random.Random(1)) == "only"
     with pytest.raises(ValueError, match="must not be empty"):
         least_loaded({}, random.Random(1))
@@ -44,7 +44,7 @@ def test_what_agrees_is_merged_and_what_conflicts_is_flagged() -> None:
     assert merge(said) == Merged({"x": 1}, {"y": [2, 3]})
 
 
-def test_what_agrees_may_be_said_otherwise() -> None:
+def test_merge_takes_a_function_that_says_which_answers_are_the_same() -> None:
     said = [("x", "Yes"), ("x", "yes")]
     assert merge(said, same=lambda a, b: a.lower() == b.lower()) == Merged({"x": "Yes"}, {})
     assert merge(said).conflicts == {"x": ["Yes", "yes"]}

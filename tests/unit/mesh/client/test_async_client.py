@@ -14,7 +14,7 @@ from tests.unit.mesh.client.gates import gated_peer
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])
-def test_it_calls_submits_maps_and_asks(peer: FakePeer, backend: str) -> None:
+def test_the_async_client_calls_submits_maps_and_asks(peer: FakePeer, backend: str) -> None:
     async def main() -> None:
         async with AsyncClient(address=peer.socket) as client:
             assert await client.call("echo", a=1) == {"a": 1}
@@ -97,7 +97,7 @@ def test_calls_run_beside_each_other(peer: FakePeer) -> None:
     assert results == ["a", "b", "c"]
 
 
-def test_it_goes_on_at_the_next_peer_when_its_home_dies(tmp_path: Path) -> None:
+def test_the_async_client_goes_on_at_the_next_peer_when_its_home_dies(tmp_path: Path) -> None:
     async def main(first: FakePeer, second: FakePeer) -> None:
         async with AsyncClient(address=[first.socket, second.socket]) as client:
             handle = await client.submit("held", gate=str(tmp_path / "gate"))

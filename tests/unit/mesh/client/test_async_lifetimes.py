@@ -215,7 +215,7 @@ def test_several_may_wait_for_one_handle(peer: FakePeer, backend: str) -> None:
 
 
 @both
-def test_it_comes_back_with_the_mesh_after_any_time(
+def test_the_async_client_reconnects_after_an_outage_of_any_length(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, backend: str
 ) -> None:
     usual = transport_module.FAIL_OVER_S

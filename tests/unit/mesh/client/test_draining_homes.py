@@ -74,7 +74,7 @@ def test_a_client_stays_until_what_its_draining_home_took_has_ended() -> None:
 
 
 @pytest.mark.parametrize("peers", [["a"], ["a", "b", "c"]])
-def test_where_all_drain_the_task_is_refused(peers: list[str]) -> None:
+def test_a_task_is_refused_if_all_peers_are_draining(peers: list[str]) -> None:
     talk, homes = Talk(), Homes()
     entry = talk.submit()
     visited, home = [], peers[0]

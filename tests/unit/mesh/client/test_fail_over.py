@@ -110,7 +110,7 @@ def test_a_client_is_told_on_how_many_disks_its_task_is() -> None:
     assert entry.copies == 2
 
 
-def test_what_a_peer_cannot_confirm_is_submitted_again_as_what_another_may_have() -> None:
+def test_an_unconfirmed_submission_is_repeated_and_names_the_peer_that_may_have_it() -> None:
     core = ClientCore("run", clock=lambda: 5.0)
     core.connected("anna")
     entry = begin(core)

@@ -208,7 +208,7 @@ def test_a_client_whose_home_is_full_of_its_own_tasks_has_others_run_elsewhere(
         assert free.driver.executions == 9
 
 
-def test_where_all_are_full_the_first_one_with_room_is_found() -> None:
+def test_a_client_keeps_trying_the_peers_in_turn_while_all_are_full() -> None:
     core, homes, home = ClientCore("run", clock=lambda: 0.0), Homes(), "a"
     entry = core.entry(core.order("echo", Options(), collect=False), 0, encode_inputs({}))
     core.submit([entry])

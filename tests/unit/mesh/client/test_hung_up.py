@@ -29,7 +29,7 @@ def test_what_ends_every_connection_is_sent_three_times_and_then_refused():
     assert not core.take_outgoing()
 
 
-def test_whoever_is_answered_in_between_is_not_given_up():
+def test_a_request_is_not_given_up_if_answers_come_between_the_hang_ups():
     core = ClientCore("run")
     for _ in range(5):
         core.connected()

@@ -40,7 +40,7 @@ def test_a_malformed_message_is_blamed_and_the_rest_of_the_frame_is_read() -> No
     assert "malformed" in offences[0]
 
 
-def test_a_message_of_an_unknown_kind_is_no_offence() -> None:
+def test_a_message_of_an_unknown_kind_is_not_blamed() -> None:
     world, one, other = two_peers()
     assert blamed(world, one, other.peer, encode(("gossip.newer", 1))) == []
 
@@ -59,7 +59,7 @@ def test_a_changed_signature_is_blamed() -> None:
     assert blamed(world, one, other.peer, encode(forged))
 
 
-def test_a_stranger_with_anothers_credential_is_no_member() -> None:
+def test_a_stranger_with_another_peers_credential_is_not_admitted_as_a_member() -> None:
     world, one, other = two_peers()
     stranger = World(seed=2, peers=1, keyrings=real_keyrings).peers[0]
     record = MemberRecord(stranger.peer, 1, False, "s", "sim://s", 1, (), other.credential)
@@ -68,7 +68,7 @@ def test_a_stranger_with_anothers_credential_is_no_member() -> None:
     assert stranger.peer not in one.core.gossip.alive()
 
 
-def test_a_frame_that_is_no_frame_is_blamed_and_survived() -> None:
+def test_a_malformed_frame_is_blamed_and_the_peer_survives() -> None:
     _, one, other = two_peers()
     assert one.core is not None
     one.core.receive(other.peer, b"\x00garbage", one.clock())

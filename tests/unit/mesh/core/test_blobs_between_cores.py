@@ -75,7 +75,7 @@ def test_a_blob_goes_from_one_core_to_another_in_chunks() -> None:
     assert pair.accused == []
 
 
-def test_what_arrived_is_known_after_a_restart_by_its_records_and_by_a_snapshot() -> None:
+def test_a_fetched_blob_is_known_after_a_restart_from_the_journal_or_a_snapshot() -> None:
     pair = Pair()
     pair.put()
     pair.fetch()
@@ -97,7 +97,7 @@ def test_a_core_that_never_had_a_blob_refuses_to_hold_it_and_says_that_it_lacks_
     assert event.kind == "NoHolder"
 
 
-def test_other_bytes_than_the_blobs_are_never_taken_over_a_link() -> None:
+def test_a_corrupt_blob_is_not_fetched_and_its_holder_is_not_blamed() -> None:
     pair = Pair()
     pair.put()
     disk = pair.disks[pair.holder.peer]

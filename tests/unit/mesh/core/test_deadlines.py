@@ -18,7 +18,7 @@ def test_a_deadline_that_changes_outside_a_step_is_caught(monkeypatch: pytest.Mo
         one.core.check()
 
 
-def test_gossip_that_was_stopped_half_way_says_what_is_due_all_the_same(
+def test_gossip_still_reports_its_deadline_after_an_exception_in_the_middle_of_a_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     one, other = LoneCore(1), LoneCore(2)

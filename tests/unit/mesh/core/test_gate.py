@@ -95,7 +95,7 @@ def ahead(gate: Gate, *before: tuple[str, Effect]) -> list[Effect]:
     return gate.take_ready()
 
 
-def test_what_rests_on_nothing_in_its_step_leaves_before_its_record() -> None:
+def test_an_effect_that_is_sent_ahead_leaves_before_the_record_of_its_step() -> None:
     gate = Gate()
     assert ahead(gate) == [send("proposal")]
     must_sync = [gate.must_sync]
@@ -106,13 +106,13 @@ def test_what_rests_on_nothing_in_its_step_leaves_before_its_record() -> None:
     assert gate.take_ready() == [send("mark")]
 
 
-def test_it_waits_for_what_its_step_wrote_before_it() -> None:
+def test_an_effect_that_is_sent_ahead_waits_for_earlier_writes_of_its_step() -> None:
     gate = Gate()
     assert ahead(gate, ("voting", Persist(Said("answer"), sync=True))) == []
     assert ahead(Gate(), ("tasks", Persist(Said("the cause")))) == []
 
 
-def test_it_waits_for_what_was_written_in_earlier_steps() -> None:
+def test_an_effect_that_is_sent_ahead_waits_for_the_records_of_earlier_steps() -> None:
     gate = Gate()
     step(gate, ("voting", Persist(Said("answer"), sync=True)))
     assert ahead(gate) == []

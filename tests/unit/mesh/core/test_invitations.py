@@ -34,7 +34,7 @@ def write(one: LoneCore, disk: list[StepRecord]) -> None:
     one.core.recorded(records[-1].number)
 
 
-def test_what_is_told_of_an_invitation_is_on_disk_first_and_survives() -> None:
+def test_an_invitation_is_reported_only_once_it_is_on_disk_and_survives_a_restart() -> None:
     one, disk = LoneCore(1), list[StepRecord]()
     key = invitation_keyring(SECRET, ROOT).peer
     one.core.submit(OpenInvitation(1, key, 900 * SECOND_NS), one.now)
@@ -60,7 +60,7 @@ def test_what_is_told_of_an_invitation_is_on_disk_first_and_survives() -> None:
         assert [type(event) for event in told(again.core.take_outward())] == [InvitationRedeemed]
 
 
-def test_a_use_that_never_reached_the_disk_was_told_to_nobody() -> None:
+def test_an_invitation_whose_use_never_reached_the_disk_can_be_used_after_a_restart() -> None:
     one, disk = LoneCore(1), list[StepRecord]()
     key = invitation_keyring(SECRET, ROOT).peer
     one.core.submit(OpenInvitation(1, key, 900 * SECOND_NS), one.now)

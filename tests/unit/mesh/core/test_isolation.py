@@ -37,7 +37,7 @@ def test_whatever_a_message_raises_its_sender_is_isolated_and_the_peer_goes_on(
     assert one.hear(other.peer, BAD) == []
 
 
-def test_a_signed_message_that_raises_is_laid_to_its_author_not_to_who_relayed_it(
+def test_a_signed_message_that_raises_isolates_its_author_and_not_its_relay(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     one, relay, author = LoneCore(1), LoneCore(2), LoneCore(3)

@@ -44,7 +44,7 @@ def test_an_offer_and_a_claim_arrive_as_they_were_made() -> None:
     assert seen(a) == seen(b) == [ClaimSeen(a.peer, TAG, b.peer, 5, 1, 70)]
 
 
-def test_a_mark_that_somebody_else_wrote_counts_as_none() -> None:
+def test_a_mark_that_another_peer_wrote_is_ignored() -> None:
     boards = Boards(3)
     a, b, c = boards.peers
     write(boards, b, offer_written(offer(a)))
@@ -69,7 +69,7 @@ def test_a_mark_that_somebody_else_wrote_counts_as_none() -> None:
         ("default/offers", {"skill": "a", "version": "1", "number": 1, "units": 1}),
     ],
 )
-def test_what_is_no_mark_is_passed_over(key: str, value: object) -> None:
+def test_a_malformed_mark_is_ignored(key: str, value: object) -> None:
     boards = Boards(1)
     (a,) = boards.peers
     key = key.replace("ME", text_id(a.peer))
@@ -77,7 +77,7 @@ def test_what_is_no_mark_is_passed_over(key: str, value: object) -> None:
     assert seen(a) == []
 
 
-def test_marks_are_read_whatever_the_clocks_say_and_told_when_they_are_gone() -> None:
+def test_marks_are_read_despite_wrong_clocks_and_their_deletion_is_reported() -> None:
     boards = Boards(2)
     a, b = boards.peers
     boards.now = msgspec.structs.replace(
@@ -91,7 +91,7 @@ def test_marks_are_read_whatever_the_clocks_say_and_told_when_they_are_gone() ->
     assert seen(b) == [OfferGone(a.peer, TAG)]
 
 
-def test_where_too_much_changed_at_once_all_marks_are_looked_at() -> None:
+def test_all_marks_are_scanned_when_the_list_of_changed_keys_is_partial() -> None:
     boards = Boards(2)
     a, b = boards.peers
     write(boards, a, offer_written(offer(a)))
@@ -108,7 +108,7 @@ def test_offers_come_before_claims_of_the_same_step() -> None:
     assert [type(each) for each in seen(a)] == [OfferSeen, ClaimSeen]
 
 
-def test_marks_are_frozen_for_neighbours_of_other_releases() -> None:
+def test_the_encoding_of_marks_stays_the_same_for_other_releases() -> None:
     boards = Boards(1)
     (a,) = boards.peers
     (edit,) = offer_written(offer(a)).edits

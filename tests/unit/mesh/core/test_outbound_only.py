@@ -98,13 +98,13 @@ def test_a_peer_behind_nat_works_with_every_member_and_gets_no_replicas(servers:
     assert not mesh.laptop.core.partitions.status()
 
 
-def test_it_gets_replicas_if_it_asks_for_them() -> None:
+def test_a_peer_behind_nat_gets_replicas_if_it_asks_for_them() -> None:
     mesh = Mesh(2)
     mesh.laptop.labels = (REPLICAS_LABEL,)
     mesh.start().until(mesh.laptop.core.partitions.status)
 
 
-def test_two_such_peers_reach_each_other_without_a_common_relay() -> None:
+def test_two_peers_behind_nat_reach_each_other_without_a_common_relay() -> None:
     mesh = Mesh(2, laptops=2)
     (anna, bert), (east, west) = mesh.laptops, mesh.servers
     for laptop, server in ((anna, west), (bert, east)):
@@ -137,7 +137,7 @@ def test_a_lost_relay_is_replaced_and_nobody_suspects_the_peer() -> None:
     assert {event.peer for event in mesh.told(MemberSuspected)} == {lost.peer}
 
 
-def test_it_stays_outbound_only_while_its_only_relay_restarts() -> None:
+def test_a_peer_stays_outbound_only_while_its_only_relay_restarts() -> None:
     mesh = Mesh(1).start()
     (server,) = mesh.servers
     server.stop()
@@ -150,7 +150,7 @@ def test_it_stays_outbound_only_while_its_only_relay_restarts() -> None:
 
 
 @pytest.mark.parametrize("relays_too", [False, True])
-def test_its_death_is_noticed_by_everybody(relays_too: bool) -> None:
+def test_everybody_notices_the_death_of_an_outbound_only_peer(relays_too: bool) -> None:
     mesh = Mesh(5).start()
     gone = [mesh.laptop, *(mesh.relays(mesh.laptop) if relays_too else ())]
     for peer in gone:
@@ -171,7 +171,7 @@ def test_a_holder_of_replicas_that_moves_behind_nat_and_back_keeps_them() -> Non
     assert [each.replica for each in mover.core.partitions.status()] == replicas
 
 
-def test_a_refusal_at_its_address_does_not_mean_that_it_is_gone() -> None:
+def test_a_refused_dial_does_not_mark_an_outbound_only_peer_as_gone() -> None:
     mesh = Mesh(1).start()
     (server,) = mesh.servers
     server.submit(LinkClosed(mesh.laptop.peer, refused=True))

@@ -178,7 +178,7 @@ def test_a_receiver_that_has_restarted_gets_the_message_from_its_beginning():
     assert line.arrived == [data]
 
 
-def test_a_restarted_receiver_does_not_get_what_it_may_have_had():
+def test_a_restarted_receiver_does_not_get_a_message_twice():
     line, data = Line(), message(100_000)
     line.offer(data)
     while line.sender.lanes:
@@ -216,7 +216,7 @@ def test_silence_sends_no_data_again_and_ends_the_transfer():
     assert not line.sender.lanes
 
 
-def test_what_waits_for_one_peer_is_bounded():
+def test_the_queue_for_one_peer_is_bounded():
     sender, data = Sender(1), bytes(BULK_LIMIT)
     for _ in range(6):
         sender.offer(0, data, 0, may_repeat=True)

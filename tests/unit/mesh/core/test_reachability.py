@@ -14,7 +14,7 @@ def told(reachability: Reachability) -> set[str]:
     return {name for name, _ in reachability.link_closed(LinkClosed(PEER, refused=True))}
 
 
-def test_who_gives_work_to_peers_hears_of_every_refused_dial_and_the_others_once() -> None:
+def test_machines_that_assign_work_hear_of_every_refused_dial_and_the_others_once() -> None:
     reachability = Reachability()
     reachability.observe(UP)
     assert told(reachability) == {GOSSIP, *WORKING, BOARD, VOTING, LOG, PARTITIONS}

@@ -35,7 +35,7 @@ def rounds(flight: Flight) -> None:
         flight.round()
 
 
-def test_what_steps_read_is_replayed_and_what_queries_read_is_left_out(tmp_path: Path) -> None:
+def test_the_reads_of_steps_are_replayed_and_those_of_queries_are_left_out(tmp_path: Path) -> None:
     flight = leading(tmp_path, SimulatedStore())
     flight.core.submit(Commit(0, 1, (Change(b"key", LARGE),)), flight.now)
     rounds(flight)

@@ -95,7 +95,7 @@ def fill_a_segment(flight: Flight, folder: Path, filled: int = 1) -> None:
     raise AssertionError("the segment never ended")
 
 
-def test_questions_and_what_people_answer_are_replayed(tmp_path: Path) -> None:
+def test_questions_and_their_answers_are_replayed(tmp_path: Path) -> None:
     flight = Flight(tmp_path, SMALL)
     asked = msgspec.Raw(encode({"text": "Ship it?", "options": ["yes", "no"]}))
     flight.core.submit(SubmitTasks(1 << 20, (TaskSpec("mesh.people", asked),)), flight.now)
@@ -124,7 +124,7 @@ def test_a_segment_can_be_replayed_alone(tmp_path: Path) -> None:
     assert len(set(links)) == len(links)
 
 
-def test_what_a_peer_refused_is_refused_again(tmp_path: Path) -> None:
+def test_a_refused_command_is_refused_again_in_the_replay(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     with pytest.raises(Refused):
         flight.core.submit(SubmitTasks(1, (TaskSpec("unheard", INPUT),)), flight.now)
@@ -149,7 +149,7 @@ def test_a_value_as_deep_as_a_client_may_send_is_read_back(tmp_path: Path) -> No
     assert reexecute(tmp_path).state == state_digest(flight.inner)
 
 
-def test_a_core_that_raised_raises_again(tmp_path: Path) -> None:
+def test_a_step_that_raised_raises_again_in_the_replay(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     with pytest.raises(AssertionError, match="never made"):
@@ -173,7 +173,7 @@ def test_a_recording_that_was_cut_replays_to_its_last_whole_block(tmp_path: Path
     assert 0 < whole.inputs - cut.inputs < 5
 
 
-def test_cut_anywhere_it_replays_or_is_refused(tmp_path: Path) -> None:
+def test_a_recording_that_is_cut_at_any_byte_replays_or_is_refused(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     (path,) = segments(tmp_path)
@@ -198,7 +198,7 @@ def test_a_damaged_block_is_named(tmp_path: Path) -> None:
         reexecute(path)
 
 
-def test_what_is_no_recording_is_told(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_recording_is_refused(tmp_path: Path) -> None:
     foreign = tmp_path / "holiday.jpg"
     foreign.write_bytes(b"\xff\xd8\xff\xe0 and so on")
     assert not is_recording(foreign)
@@ -211,7 +211,7 @@ def test_what_is_no_recording_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [FORMAT - 1, FORMAT + 1])
-def test_another_format_is_told(tmp_path: Path, number: int) -> None:
+def test_a_recording_in_another_format_is_refused(tmp_path: Path, number: int) -> None:
     flight = Flight(tmp_path)
     (path,) = segments(tmp_path)
     opening = next(read_blocks(memoryview(path.read_bytes())))
@@ -225,7 +225,7 @@ def test_another_format_is_told(tmp_path: Path, number: int) -> None:
     assert flight.told == []
 
 
-def test_another_start_is_chosen_by_its_number(tmp_path: Path) -> None:
+def test_the_boot_to_replay_is_chosen_by_its_number(tmp_path: Path) -> None:
     for boot in (1, 2):
         flight = Flight(tmp_path, boot=boot)
         flight.run(boot)
@@ -236,7 +236,9 @@ def test_another_start_is_chosen_by_its_number(tmp_path: Path) -> None:
         reexecute(tmp_path, boot=3)
 
 
-def test_what_is_signed_as_it_leaves_is_replayed(tmp_path: Path, monkeypatch) -> None:
+def test_signatures_that_are_made_while_taking_the_outputs_are_replayed(
+    tmp_path: Path, monkeypatch
+) -> None:
     take_outward = PeerCore.take_outward
 
     def sign_and_take(core):
@@ -250,7 +252,7 @@ def test_what_is_signed_as_it_leaves_is_replayed(tmp_path: Path, monkeypatch) ->
     assert reexecute(tmp_path).ending == "closed"
 
 
-def test_a_core_that_does_something_else_is_noticed(tmp_path: Path) -> None:
+def test_a_replay_that_behaves_differently_is_noticed(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     # Told behind the recorder's back, as a bug or another release would do something else.
@@ -261,7 +263,7 @@ def test_a_core_that_does_something_else_is_noticed(tmp_path: Path) -> None:
         reexecute(tmp_path)
 
 
-def test_a_state_that_was_not_come_to_is_noticed(tmp_path: Path) -> None:
+def test_a_replay_that_ends_in_another_state_is_noticed(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     flight.inner.hosted_skills()
@@ -271,7 +273,7 @@ def test_a_state_that_was_not_come_to_is_noticed(tmp_path: Path) -> None:
         reexecute(tmp_path)
 
 
-def test_keys_are_in_no_recording(tmp_path: Path) -> None:
+def test_a_recording_contains_no_keys(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     flight.core.close(in_order=True)
@@ -281,7 +283,7 @@ def test_keys_are_in_no_recording(tmp_path: Path) -> None:
         assert b"x" * 200 in data, "payloads are"
 
 
-def test_a_disk_that_refuses_ends_the_recording_and_not_the_peer(tmp_path: Path) -> None:
+def test_a_disk_error_ends_the_recording_but_not_the_peer(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     flight.files.failure = "the disk is full"
@@ -290,7 +292,7 @@ def test_a_disk_that_refuses_ends_the_recording_and_not_the_peer(tmp_path: Path)
     assert flight.settled == 6
 
 
-def test_a_recording_is_begun_anew_after_a_while(tmp_path: Path) -> None:
+def test_a_stopped_recording_starts_again_after_a_while(tmp_path: Path) -> None:
     flight = Flight(tmp_path)
     flight.run(3)
     flight.files.failure = "the disk is full"
@@ -355,7 +357,7 @@ def test_an_image_changes_no_class() -> None:
     assert dict(vars(Tape)) == before
 
 
-def test_an_image_cannot_tell_what_finds_classes_which_to_find() -> None:
+def test_an_image_cannot_reach_the_unpickler_that_restricts_its_classes() -> None:
     # One that is built within could be asked for any class of any module.
     finder = named("mesh.core.image", "_Thawing") + b")\x81"
     method = named("builtins", "getattr") + finder + pushed("find_class") + b"\x86R"

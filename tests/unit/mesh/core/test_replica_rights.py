@@ -102,7 +102,7 @@ def test_a_peer_without_the_right_submits_runs_follows_and_looks_up_a_task(found
     assert not mesh.told(Accuse)
 
 
-def test_what_only_a_replica_may_say_is_ignored_and_blamed() -> None:
+def test_replica_messages_from_a_peer_without_the_right_are_ignored_and_blamed() -> None:
     mesh = Mesh()
     before, victim = mesh.route(), mesh.founders[0]
     (nonce,) = [nonce_of(each) for each in before.voters if peer_of(each) == victim.peer]
@@ -128,7 +128,7 @@ def test_what_only_a_replica_may_say_is_ignored_and_blamed() -> None:
     assert mesh.route().replicas == before.replicas
 
 
-def test_a_peer_without_the_right_asks_what_is_paused_and_passes_no_table_on() -> None:
+def test_a_peer_without_the_right_asks_for_the_pause_table_and_does_not_forward_it() -> None:
     mesh = Mesh(is_guest_up=False)
     mesh.guest.start((SKILL,))
     mesh.world.run(SECOND_NS)
@@ -160,7 +160,7 @@ def test_a_newcomer_learns_the_routes_although_they_arrive_before_the_leaders_re
     assert mesh.guest.core.partitions.route(0) == mesh.route()
 
 
-def test_it_cannot_acknowledge_a_submission_in_the_leaders_place() -> None:
+def test_a_peer_without_the_right_cannot_acknowledge_a_submission_for_the_leader() -> None:
     mesh = Mesh()
     leader = mesh.world.by_id[peer_of(mesh.route().leader)]
     home = next(peer for peer in mesh.founders if peer is not leader)
@@ -172,7 +172,7 @@ def test_it_cannot_acknowledge_a_submission_in_the_leaders_place() -> None:
     assert not mesh.told(ChildrenAccepted)
 
 
-def test_it_may_adopt_the_attempts_of_its_own_local_store() -> None:
+def test_a_peer_without_the_right_may_adopt_the_attempts_of_its_local_store() -> None:
     mesh = Mesh(1)
     mesh.say(mesh.guest, mesh.founders[0], Adopt(TERM, (JobKey(TASK, 1),)))
     assert not mesh.told(Accuse)

@@ -58,7 +58,7 @@ def test_a_record_that_does_not_decode_is_set_aside_as_a_whole(written):
     assert (keys_of(again), nothing) == (keys_of(core), [])
 
 
-def test_of_a_step_all_counts_or_nothing(written):
+def test_a_step_with_one_undecodable_part_is_set_aside_as_a_whole(written):
     peer, disk = written
     (board,) = msgspec.msgpack.decode(disk[-1], type=tuple[tuple[str, msgspec.Raw], ...])
     bad = encode([board, ("tasks", ["tasks.accepted", "no time"])])
@@ -67,7 +67,7 @@ def test_of_a_step_all_counts_or_nothing(written):
     assert [each.machines for each in aside] == [("board", "tasks")]
 
 
-def test_a_journal_that_the_release_could_not_open_again_opens(written):
+def test_a_journal_with_an_unreadable_blackboard_record_opens_without_it(written):
     peer, disk = written
     core, aside = restored_core(lambda: LoneCore(1).core, [*disk, NEVER_ENDING], peer.now)
     assert keys_of(core) == ["default/a", "default/b", "default/c"]
@@ -77,13 +77,13 @@ def test_a_journal_that_the_release_could_not_open_again_opens(written):
 
 
 @pytest.mark.parametrize("record", [["oracle", ["oracle.said"]], ["tasks", ["tasks.dreamt", 1]]])
-def test_what_a_newer_release_wrote_is_not_set_aside(written, record):
+def test_a_record_from_a_newer_release_stops_the_start_and_is_not_set_aside(written, record):
     peer, disk = written
     with pytest.raises(StorageCorrupt, match="a newer release wrote it"):
         restored_core(lambda: LoneCore(1).core, [*disk, encode([record])], peer.now)
 
 
-def test_a_journal_full_of_what_does_not_decode_is_no_accident(written):
+def test_too_many_undecodable_records_stop_the_start(written):
     peer, disk = written
     restored_core(lambda: LoneCore(1).core, [*disk, *[GARBAGE] * ASIDE_LIMIT], peer.now)
     with pytest.raises(StorageCorrupt, match="more than 64 records"):
@@ -99,7 +99,7 @@ def test_a_journal_full_of_what_does_not_decode_is_no_accident(written):
         (encode([["board", ["board.generation", "x"]]]), False),
     ],
 )
-def test_an_elector_that_may_have_forgotten_what_it_signed_takes_its_disk_for_an_old_one(
+def test_an_elector_that_lost_a_voting_record_treats_its_disk_as_an_older_copy(
     written, bad, doubts
 ):
     peer, disk = written

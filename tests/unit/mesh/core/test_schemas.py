@@ -9,18 +9,18 @@ from mesh.core.schemas import compile_schema
 from mesh.definitions.limits import DEPTH_LIMIT, TooMuchWork
 
 
-def test_what_is_no_schema_is_told_in_a_line() -> None:
+def test_an_invalid_schema_is_refused_in_one_line() -> None:
     with pytest.raises(ValueError, match=r'^properties\.at\.type: "nope" is not valid.*$') as error:
         compile_schema(b'{"properties": {"at": {"type": "nope"}}}')
     assert "\n" not in str(error.value)
 
 
-def test_numbers_that_json_cannot_say_are_numbers() -> None:
+def test_nan_and_infinity_count_as_numbers() -> None:
     check = compile_schema(b'{"type": "array", "items": {"type": "number"}}')
     assert check([1.0, nan, inf, -inf]) is None
 
 
-def test_numbers_that_json_cannot_say_are_no_whole_numbers_and_are_named() -> None:
+def test_nan_and_infinity_are_not_integers_and_the_error_names_them() -> None:
     check = compile_schema(b'{"properties": {"n": {"type": "integer"}}}')
     assert check({"n": nan}) == 'n: NaN is not of type "integer"'
     assert check({"n": -inf}) == 'n: -Infinity is not of type "integer"'
@@ -48,7 +48,7 @@ def doubling(count):
         json.loads('{"unevaluatedProperties":false,"allOf":[' * 10 + "{}" + "]}" * 10),
     ],
 )
-def test_a_schema_that_makes_too_much_of_any_value_is_none(schema):
+def test_a_schema_that_is_too_expensive_for_every_value_is_refused(schema):
     with pytest.raises(ValueError, match="more than 65,536 steps"):
         compile_schema(json.dumps(schema).encode())
 
@@ -61,12 +61,12 @@ def test_a_schema_that_makes_too_much_of_any_value_is_none(schema):
         (json.loads('{"not":' * 300 + "{}" + "}" * 300), "nested deeper than 256"),
     ],
 )
-def test_a_schema_without_end_is_none(schema, why):
+def test_a_schema_with_a_reference_loop_is_refused(schema, why):
     with pytest.raises(ValueError, match=why):
         compile_schema(json.dumps(schema).encode())
 
 
-def test_a_schema_nested_deeper_than_any_reader_goes_is_none():
+def test_a_schema_that_is_nested_too_deeply_is_refused():
     with pytest.raises(ValueError, match="nested"):
         compile_schema(b'{"not":' * 100_000 + b"{}" + b"}" * 100_000)
 
@@ -110,7 +110,7 @@ def test_a_tree_is_checked_as_deep_as_a_value_may_be():
     assert check(nested(DEPTH_LIMIT - 1, 7)) is not None
 
 
-def test_what_a_schema_tries_in_too_many_ways_is_left_to_the_agent():
+def test_a_value_that_is_too_expensive_to_check_is_left_to_the_agent():
     check = compile_schema(json.dumps(FORMULA).encode())
     assert check(nested(5, 1, do="add")) is None
     assert check(nested(5, "one", do="add")) is not None
@@ -160,12 +160,12 @@ def test_the_wrong_element_of_a_long_list_is_found_and_named():
     assert "rows.77777" in check({"rows": rows})
 
 
-def test_a_list_without_one_right_element_is_told_by_few():
+def test_a_long_list_of_invalid_elements_reports_only_the_first_errors():
     check = compile_schema(b'{"properties": {"x": {"items": {"type": "integer"}}}}')
     assert check({"x": ["1"] * 200_000}).startswith('x.0: "1" is not of type "integer"; x.1:')
 
 
-def test_what_is_wrong_only_as_a_whole_is_told_as_far_as_it_can_be():
+def test_a_large_value_that_is_invalid_only_as_a_whole_is_refused_without_a_place():
     check = compile_schema(b'{"items": {"type": "integer"}, "maxItems": 150000}')
     assert check([1] * 150_000) is None
     assert "too large to show where" in check([1] * 150_001)

@@ -103,7 +103,7 @@ def test_measuring_keeps_nothing_of_the_value():
     assert most < 4 * len(value)
 
 
-def test_whatever_the_bytes_are_measuring_ends():
+def test_measuring_ends_for_any_malformed_bytes():
     for junk in (
         b"\xc1",
         b"\xdd\xff\xff\xff\xff",
@@ -135,7 +135,7 @@ EVERY_KIND = [
 
 
 @pytest.mark.parametrize("value", EVERY_KIND, ids=lambda value: repr(value)[:12])
-def test_what_is_whole_is_one_value_and_nothing_more(value):
+def test_is_whole_accepts_exactly_one_complete_value(value):
     data = encode(value)
     assert is_whole(data)
     assert is_whole(LISTS * 5_000 + data)
@@ -144,6 +144,6 @@ def test_what_is_whole_is_one_value_and_nothing_more(value):
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\xa1\xff", b"\xd9\x01\xff", b"\x81\x90\x00"])
-def test_what_no_decoder_takes_is_not_whole(data):
+def test_is_whole_rejects_undecodable_bytes(data):
     assert not is_whole(data)
     assert not is_whole(b"\x91" * 2_000 + data)

@@ -23,7 +23,7 @@ def hashes(text):
           "b3edc88f2938467e:1", "c8e28b0b4002a3a0:1", "c129715d7a2bc9a3:1"]),
     ],
 )  # fmt: skip
-def test_they_are_what_code_hosts_make(text, told):
+def test_line_hashes_equal_those_that_code_hosts_compute(text, told):
     assert hashes(text) == told
 
 

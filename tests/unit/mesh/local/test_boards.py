@@ -30,7 +30,7 @@ class Reading(pydantic.BaseModel):
     metres: float
 
 
-def test_models_are_values_and_schemas_as_they_are_of_tasks() -> None:
+def test_pydantic_models_work_as_values_and_schemas_of_the_blackboard() -> None:
     asked: list[BoardAsked] = []
     reading = Reading(at=datetime.date(2026, 1, 2), metres=4.5)
     plain = {"at": "2026-01-02", "metres": 4.5}
@@ -52,23 +52,23 @@ def test_an_entry_that_is_not_of_the_type_is_named() -> None:
         list(answered({"entries": [told], "more": False}).prefix("tides", Reading).ls())
 
 
-def test_what_cannot_travel_is_told_by_its_type() -> None:
+def test_a_value_that_cannot_be_serialised_is_refused_by_its_type() -> None:
     with pytest.raises(TypeError, match="a value of type object cannot be serialised"):
         Edits().put("x", object())
 
 
 @pytest.mark.parametrize("wrong", ["abc", [[0.5, 1.0]], [None], 7])
-def test_what_is_no_vector_is_told_as_such(wrong: Any) -> None:
+def test_an_invalid_vector_is_refused(wrong: Any) -> None:
     with pytest.raises(TypeError, match=r"a vector must be a list of numbers, .* as bytes: .+"):
         packed(wrong)
 
 
-def test_an_embedding_without_numbers_is_not_taken_for_none() -> None:
+def test_an_empty_embedding_is_refused() -> None:
     with pytest.raises(ValueError, match="an embedding must have"):
         Edits().put("x", "text", embedding=[])
 
 
-def test_a_text_is_searched_by_what_its_embedder_makes_of_it() -> None:
+def test_a_text_is_searched_by_the_vector_from_its_embedder() -> None:
     asked: list[BoardAsked] = []
 
     async def ask(question: BoardAsked) -> None:
@@ -89,30 +89,30 @@ def test_a_search_keeps_the_arguments_that_stored_runs_have_fingerprinted() -> N
         assert board.search([1], **more)[0] == ("embedding", packed([1]))
 
 
-def test_marks_are_sensed_and_nothing_is_zero() -> None:
+def test_sense_reads_a_pheromone_and_gives_zero_for_an_absent_key() -> None:
     mark = {"key": "default/m", "type": "pheromone", "value": 2.5}
     assert answered(mark).sense("m") == 2.5
     assert answered(None).sense("m") == 0.0
 
 
-def test_what_is_no_mark_is_not_sensed() -> None:
+def test_sense_refuses_a_key_that_is_not_a_pheromone() -> None:
     told = {"key": "default/m", "type": "register", "value": "text"}
     with pytest.raises(Refused, match=r"is a register, .* use `get`"):
         answered(told).sense("m")
 
 
 @pytest.mark.parametrize("amount", [0, -1, 1e-7, 1e30, float("inf"), float("nan")])
-def test_a_deposit_that_no_peer_would_take_is_told_in_units(amount: float) -> None:
+def test_a_deposit_out_of_range_is_refused_with_the_range_in_whole_units(amount: float) -> None:
     with pytest.raises(ValueError, match=r"from 0\.000001 to 9007199254, not "):
         Edits().deposit("trail", amount)
 
 
-def test_the_largest_deposit_is_the_blackboards() -> None:
+def test_the_clients_deposit_limit_equals_the_blackboards() -> None:
     assert DEPOSIT_MOST == AMOUNT_LIMIT // MICRO
 
 
 @pytest.mark.parametrize("ttl", [0, -1, 1e15, float("nan")])
-def test_a_time_to_live_that_cannot_be_says_what_can(ttl: float) -> None:
+def test_a_ttl_out_of_range_is_refused_with_the_valid_range(ttl: float) -> None:
     with pytest.raises(ValueError, match=rf"above zero and at most 1000000000 seconds, not {ttl}"):
         Edits().put("a", 1, ttl=ttl)
 
@@ -126,7 +126,7 @@ def test_a_lease_that_no_peer_would_grant_is_not_asked_for(ttl: float) -> None:
         StrongBoard(ask).lease("printer", ttl=ttl)
 
 
-def test_a_full_board_is_not_told_as_another_holder_or_value() -> None:
+def test_a_full_strong_board_is_not_mistaken_for_a_conflict() -> None:
     told = {"done": False, "reason": "full", "version": 0, "values": []}
     board = StrongBoard(lambda asked: asked.read([told]))
     with pytest.raises(Refused, match="is full"):
@@ -136,5 +136,5 @@ def test_a_full_board_is_not_told_as_another_holder_or_value() -> None:
     assert board.transaction(writes={"leader": "anna"}).reason == "full"
 
 
-def test_the_longest_lease_is_the_ledgers() -> None:
+def test_the_clients_longest_lease_equals_the_electors() -> None:
     assert TTL_MOST_S * 1000 == TTL_MOST_MS

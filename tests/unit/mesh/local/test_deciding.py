@@ -9,7 +9,7 @@ from mesh.local.deciding import AFTERWARDS_S, CLOSE_S, decision_of, timing, want
 from mesh.local.ipc.codec import encode_value
 
 
-def test_a_decision_is_asked_for_with_all_that_was_said() -> None:
+def test_a_request_for_a_vote_has_all_the_given_arguments() -> None:
     arguments = wanted(
         "review@2", {"text": "x"}, voters=5, rule="unanimous", options=("a", "b"), close=2.5
     )
@@ -21,7 +21,7 @@ def test_a_decision_is_asked_for_with_all_that_was_said() -> None:
     assert timing("review@2", arguments, 32.5, None, needs_all=False)[1] == 32.5 + AFTERWARDS_S
 
 
-def test_what_is_asked_may_hold_values_of_libraries() -> None:
+def test_the_inputs_and_options_of_a_vote_may_be_numpy_values() -> None:
     arguments = wanted("review", {"n": np.int64(3)}, options=np.array([1.5, 2]))
     assert (arguments["input"], arguments["options"]) == ({"n": 3}, [1.5, 2.0])
     encode_value(arguments)
@@ -34,7 +34,7 @@ def test_the_close_is_never_after_the_deadline() -> None:
 
 
 @pytest.mark.parametrize("name", ["voters", "close", "deadline"])
-def test_nothing_is_below_zero(name: str) -> None:
+def test_negative_voters_and_durations_are_refused(name: str) -> None:
     with pytest.raises(ValueError, match="below zero"):
         wanted("review", None, **{name: -1})  # type: ignore[arg-type]
 

@@ -38,7 +38,9 @@ SPLIT = decision(vote("yes", 0.9), vote("yes", 0.5), vote("no", 0.1))
         (decision(vote("yes", 0.9), vote(None, abstains=True)), Escalate(disagreeing=True), ""),
     ],
 )
-def test_when_people_are_asked(held: Decision, escalate: Escalate, why: str) -> None:
+def test_each_reason_to_escalate_a_vote_is_named(
+    held: Decision, escalate: Escalate, why: str
+) -> None:
     assert why_put(held, escalate) == why
 
 
@@ -46,7 +48,7 @@ def put(held: Decision | Refused, escalate: Escalate | None, **ballot: Any) -> P
     return put_after({**BALLOT, **ballot}, held, escalate)
 
 
-def test_people_are_told_what_was_asked_and_said() -> None:
+def test_an_escalated_question_shows_the_input_and_the_votes() -> None:
     found = put(UNDECIDED, Escalate())
     assert found is not None
     text = "judge: what is the answer? People are asked, for the voters are undecided."
@@ -56,17 +58,17 @@ def test_people_are_told_what_was_asked_and_said() -> None:
     assert (found.options, found.schema) == ((), {"type": "string"})
 
 
-def test_what_people_answer_is_the_outcome_and_what_was_said_stays() -> None:
+def test_a_persons_answer_becomes_the_outcome_and_the_votes_are_kept() -> None:
     made = settled(UNDECIDED, "perhaps")
     assert (made.outcome, made.status, made.votes) == ("perhaps", "answered", UNDECIDED.votes)
 
 
-def test_a_decision_that_stands_is_put_to_nobody() -> None:
+def test_a_decision_that_stands_is_not_escalated() -> None:
     assert put(SPLIT, Escalate()) is None
     assert put(UNDECIDED, None) is None
 
 
-def test_a_ballot_without_an_end_is_as_good_as_undecided() -> None:
+def test_a_vote_that_did_not_finish_is_escalated_like_an_undecided_one() -> None:
     endless = Refused("NoDecision", "too few answered")
     found = put(endless, Escalate(question="So?"))
     assert found is not None
@@ -94,7 +96,7 @@ def test_people_choose_among_the_answers_that_count(
     assert (found.options, found.schema) == (shown, schema)
 
 
-def test_what_escalate_takes() -> None:
+def test_escalate_takes_a_bool_or_a_valid_escalate_object() -> None:
     assert escalation_of(False) is None
     assert escalation_of(True) == Escalate()
     with pytest.raises(TypeError, match="takes True or an Escalate, not float"):

@@ -83,7 +83,7 @@ def test_an_idle_mesh_is_checked_once_a_minute_and_a_busy_one_every_five_seconds
     assert mesh.asked["backlog"] == 12
 
 
-def test_a_dead_letter_is_told_at_once_and_again_only_if_it_dies_again(mesh):
+def test_a_dead_letter_is_reported_at_once_and_again_only_if_it_dies_again(mesh):
     mesh.run(1)
     row = mesh.add("dead", cause={"kind": "entry", "source": "tickets/1"})
     (told,) = mesh.run(1)
@@ -137,14 +137,14 @@ def test_findings_beyond_the_limit_are_counted(mesh):
     assert rest == "there are further notices: 4 about dead-letters"
 
 
-def test_more_runs_with_warnings_than_are_read_are_told_of(mesh):
+def test_more_runs_with_warnings_than_can_be_read_are_reported(mesh):
     for _ in range(news.READ_LIMIT + 1):
         mesh.add("done", warnings=["it differs"])
     assert "has more than 200 runs with warnings" in mesh.run(200)[-1]
     assert len(mesh.told) == 2
 
 
-def test_the_memory_of_what_was_told_is_bounded(mesh, monkeypatch):
+def test_the_memory_of_reported_events_is_bounded(mesh, monkeypatch):
     monkeypatch.setattr(news, "REMEMBERED_LIMIT", 2)
     first = mesh.add("dead")
     mesh.run(10)
@@ -164,7 +164,7 @@ def test_users_text_can_neither_drive_the_terminal_nor_fill_it(mesh):
     assert len(told) < 600
 
 
-def test_each_warning_of_a_run_is_told_once(mesh):
+def test_each_warning_of_a_run_is_reported_once(mesh):
     run = mesh.add("waiting", warnings=["first"])
     assert [it.rpartition(" ")[2] for it in mesh.run(70)] == ["first"]
     run["warnings"] += ["second"]
@@ -173,7 +173,7 @@ def test_each_warning_of_a_run_is_told_once(mesh):
 
 
 @pytest.mark.parametrize("state", ["accepted", "waiting"])
-def test_a_stranded_run_is_told_once_for_each_time_that_it_lasts(mesh, state):
+def test_a_stranded_run_is_reported_once_each_time_that_it_is_stranded(mesh, state):
     def host(skill):
         mesh.hosted = mesh.signs["skills"] = [skill]
 
@@ -197,7 +197,7 @@ def test_a_host_that_is_away_for_a_moment_or_still_loading_strands_nothing(mesh)
     assert mesh.run(100) == []
 
 
-def test_failed_entries_are_told_only_if_no_dead_letter_stands_for_them(mesh):
+def test_failed_entries_are_reported_only_if_no_dead_letter_covers_them(mesh):
     mesh.reactions = [{"reaction": "work", "skill": "work", "stalled": None, "failed_entries": 1}]
     mesh.add("dead")
     assert len(mesh.run(100)) == 1
@@ -221,7 +221,7 @@ def test_a_single_slot_is_blamed_only_for_calls_that_wait_for_it(mesh, task, cou
     assert len(mesh.run(100)) == count
 
 
-def test_leaving_tells_what_is_untold_but_not_that_the_agents_have_left(mesh):
+def test_stopping_reports_pending_findings_but_not_the_departure_of_the_agents(mesh):
     mesh.add("accepted", "gone@1"), mesh.add("waiting")
     mesh.signs["waited"] = ["work"]
     mesh.watch.stop()
@@ -232,7 +232,7 @@ def test_leaving_tells_what_is_untold_but_not_that_the_agents_have_left(mesh):
     assert checks == [["slots", "work"], ["skills", "gone"], ["dead-letters", "work@1"]]
 
 
-def test_leaving_asks_for_nothing_but_signs_if_nothing_has_happened(mesh):
+def test_stopping_reads_only_the_counters_if_nothing_has_happened(mesh):
     mesh.run(1)
     mesh.asked.clear()
     mesh.watch.stop()
@@ -241,7 +241,7 @@ def test_leaving_asks_for_nothing_but_signs_if_nothing_has_happened(mesh):
 
 
 @pytest.mark.parametrize("fault", [{"is_frozen": True}, {"unavailable": [3]}])
-def test_only_a_last_look_that_is_incomplete_says_so(mesh, fault):
+def test_only_an_incomplete_last_check_is_reported_as_incomplete(mesh, fault):
     vars(mesh).update(fault)
     assert mesh.run(20) == []
     mesh.watch.stop()
@@ -259,7 +259,7 @@ def test_voters_that_a_budget_has_stopped_are_summed_up_once(mesh):
     ]
 
 
-def test_a_dead_letter_over_its_budget_is_told_how_to_free_that(mesh):
+def test_the_notice_of_a_dead_letter_over_its_budget_says_how_to_free_the_budget(mesh):
     mesh.add("dead", error={"kind": "BudgetExceeded", "message": "it is used up"})
     mesh.run(1)
     ((_, remedy),) = mesh.told

@@ -48,7 +48,7 @@ def test_two_versions_at_once_are_refused(skill: str) -> None:
         Options(version="1").meant(skill)
 
 
-def test_what_may_be_given_by_keyword_are_the_options() -> None:
+def test_the_keywords_and_their_documentation_match_the_fields_of_options() -> None:
     assert set(HandlerChanges.__annotations__) == set(Options.__struct_fields__)
     described = re.findall(r"(?m)^    (\w+): ", inspect.getdoc(Client.options))
     assert set(described) == set(Changes.__annotations__)
@@ -58,14 +58,14 @@ def test_what_may_be_given_by_keyword_are_the_options() -> None:
     ("given", "travels"),
     [(None, None), (False, None), (True, ""), ("invoices", "invoices")],
 )
-def test_a_task_is_exclusive_under_a_key_its_own_or_not_at_all(
+def test_exclusive_takes_a_key_or_true_for_the_tasks_own_key_or_false(
     given: bool | str | None, travels: str | None
 ) -> None:
     fields = Options().changed({"exclusive": given}).fields()
     assert fields.get("exclusive") == travels
 
 
-def test_what_was_exclusive_may_be_so_no_more() -> None:
+def test_false_removes_an_exclusive_key_and_none_leaves_it() -> None:
     before = Options(exclusive="k")
     assert before.changed({"exclusive": None}).exclusive == "k"
     assert before.changed({"exclusive": False}).exclusive is None
@@ -84,7 +84,7 @@ def test_a_trace_state_goes_with_its_own_traceparent_alone() -> None:
     assert first.changed({"traceparent": "second", "tracestate": None}).tracestate == ""
 
 
-def test_a_client_and_the_core_know_the_same_longest_key() -> None:
+def test_the_client_and_the_core_have_the_same_limit_on_an_exclusive_key() -> None:
     assert EXCLUSIVE_LIMIT == parameters.EXCLUSIVE_LIMIT
 
 
@@ -99,7 +99,9 @@ def test_a_client_and_the_core_know_the_same_longest_key() -> None:
         ("priority", -(10**20)),
     ],
 )
-def test_an_option_that_cannot_travel_is_refused_where_it_is_given(name: str, value: float) -> None:
+def test_an_option_that_cannot_be_sent_is_refused_where_it_is_given(
+    name: str, value: float
+) -> None:
     with pytest.raises(ValueError, match=name):
         Options().changed({name: value})
 
@@ -120,7 +122,7 @@ def nested(depth: int) -> Any:
         (nested(300_000), "nested too deep"),
     ],
 )
-def test_a_value_that_cannot_travel_is_refused_and_why(value: Any, why: str) -> None:
+def test_a_value_that_cannot_be_encoded_is_refused_with_the_reason(value: Any, why: str) -> None:
     for encode in (encode_value, encode_plain):
         with pytest.raises(Refused, match=why) as refused:
             encode(value)
@@ -148,12 +150,12 @@ def test_labels_are_texts() -> None:
         Options().changed({"requires": ["gpu", 5]})  # type: ignore[list-item]
 
 
-def test_half_a_letter_in_an_option_is_refused_by_name() -> None:
+def test_a_lone_surrogate_in_an_option_is_refused_by_name() -> None:
     with pytest.raises(ValueError, match=r"^key='.ud83d' cannot be written"):
         Options().changed({"key": "\ud83d"})
 
 
-def test_options_may_be_numbers_of_numpy_and_other_texts() -> None:
+def test_options_may_be_numpy_numbers_enums_and_uuids() -> None:
     class Where(enum.Enum):
         HERE = "peer-1"
 

@@ -106,7 +106,7 @@ def assert_same(again: Any, value: Any) -> None:
         assert len({again, value}) == 1
 
 
-def test_errors_that_say_something_else_are_not_equal() -> None:
+def test_errors_with_different_contents_are_not_equal() -> None:
     assert TaskFailed("t2", "dead", "ValueError", "ink is out", 3) != TASK_FAILED
     assert Refused("Busy", "too much at once", 3, retry_after=1.5) != REFUSED
     assert MeshError("Busy: too much at once") != REFUSED

@@ -45,7 +45,7 @@ async def test_a_link_that_gets_no_socket_is_dialled_again(
         await ben.core.until(lambda: pack("hello") in ben.core.said_by(anna.id))
 
 
-async def test_who_comes_when_no_descriptor_is_left_to_watch_it_is_ended(
+async def test_a_connection_is_ended_if_no_descriptor_is_left_to_watch_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def exhausted(_: int) -> int:

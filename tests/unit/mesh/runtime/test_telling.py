@@ -226,7 +226,7 @@ async def test_each_question_is_told_once_and_that_is_noted(
     assert len(core.tried) == 2
 
 
-async def test_what_is_no_json_is_left_out_of_what_is_told(
+async def test_a_notification_leaves_out_data_that_is_not_json(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     core = Core("one")

@@ -39,13 +39,13 @@ def test_a_blob_that_was_put_is_a_private_file_under_its_name(
         assert index.fits(chunk, store.read(blob, chunk))
 
 
-def test_one_that_is_too_long_leaves_nothing(store: BlobStore, tmp_path: Path) -> None:
+def test_a_blob_that_is_too_long_leaves_no_file(store: BlobStore, tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="at most"):
         store.put(bytes(CHUNK_BYTES) for _ in range(SIZE_LIMIT // CHUNK_BYTES + 1))
     assert list((tmp_path / "blobs").iterdir()) == []
 
 
-def test_it_has_its_name_only_when_it_is_all_there(store: BlobStore) -> None:
+def test_a_blobs_file_gets_its_name_only_when_it_is_complete(store: BlobStore) -> None:
     content = content_of(3)
     blob, index = named(content)
     assert store.open(blob, index) == b"\0\0\0"

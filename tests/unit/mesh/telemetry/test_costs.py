@@ -212,7 +212,9 @@ def test_a_trace_is_found_by_its_beginning_a_task_and_a_traceparent(tmp_path: Pa
 
 
 @pytest.mark.parametrize(("text", "why"), [("a4", "too short"), ("nowhere", "rotated out")])
-def test_an_id_that_is_none_is_refused_with_a_reason(tmp_path: Path, text: str, why: str) -> None:
+def test_an_unknown_or_short_id_is_refused_with_a_reason(
+    tmp_path: Path, text: str, why: str
+) -> None:
     with pytest.raises(finding.NotFound, match=why):
         finding.find(MeshEvents(recorded.folder(tmp_path)), text)
 
@@ -313,7 +315,7 @@ def test_delays_and_rate_limits_are_apart_from_work_and_from_waiting_for_a_slot(
     }
 
 
-def test_so_many_waits_of_a_task_are_remembered() -> None:
+def test_the_remembered_waits_of_a_task_are_limited() -> None:
     stories = Stories()
     stories.tasks["a"] = task("a", 100, 200)
     event = {"event": "tasks.limited", "task": "a", "waited_ms": 5}

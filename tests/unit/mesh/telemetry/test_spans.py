@@ -92,7 +92,7 @@ def test_what_nobody_wants_recorded_makes_no_span() -> None:
 
 
 @pytest.mark.parametrize("trace", ["", "0" * 32, "not hexadecimal", "AB" * 16])
-def test_a_trace_that_is_none_makes_no_span(trace: str) -> None:
+def test_an_invalid_trace_id_makes_no_span(trace: str) -> None:
     made = Spans()
     made.take(accepted(trace, "00f067aa0ba902b7"))
     assert made.take(settled("done")) == []

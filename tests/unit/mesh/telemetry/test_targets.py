@@ -33,6 +33,6 @@ def test_what_is_old_has_no_target_or_makes_no_sense_does_not_count(tmp_path):
     assert not findings(tmp_path, [timed(1, ago_s=4000), timed(1, target_ms=0), timed("long")])
 
 
-def test_so_many_skills_are_counted(tmp_path):
+def test_the_number_of_skills_that_are_counted_is_limited(tmp_path):
     events = [timed(1, f"find@{version}") for version in range(SKILLS_LIMIT + 1)]
     assert len(findings(tmp_path, events)) == SKILLS_LIMIT

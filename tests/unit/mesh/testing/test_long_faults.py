@@ -132,7 +132,7 @@ def test_the_story_names_the_timer_that_a_stall_has_let_win(skill, line):
     assert run.causes[1:] == [f"A timer of 10 s in {where} ran out"]
 
 
-def test_it_names_no_timer_that_has_lost_or_ended_before():
+def test_the_causes_name_no_timer_that_has_lost_or_ended_before():
     def test(mesh):
         assert mesh.client.call(paid_and_told)
 

@@ -77,7 +77,7 @@ class Haggler(Liar):
         ("neither", 0, Bid(usd=9, seconds=1), "honest"),
     ],
 )
-def test_its_bid_counts_in_place_of_its_agents(kind, usd, said, winner):
+def test_a_liars_bid_counts_in_place_of_its_agents(kind, usd, said, winner):
     rival = seller("honest", "quote" if kind == "quote" else "standing", 1)
     agents, liar = {"peer-2": rival, "peer-3": seller("liar", kind, usd)}, Haggler(said)
     with LocalMesh(agents=agents, seed=1, liars={"peer-3": liar}) as mesh:

@@ -258,7 +258,7 @@ def test_a_recorded_answer_takes_as_long_as_it_took(tmp_path: Path) -> None:
         assert mesh.now == pytest.approx(40, abs=0.2)
 
 
-def test_a_recording_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_a_missing_or_invalid_recording_is_refused(tmp_path: Path) -> None:
     agent = crew(Model())
     with pytest.raises(BadRecording, match=r"there is no recording .* LocalMesh\(record"):
         LocalMesh(agents=agent, replay=tmp_path / "none.json")

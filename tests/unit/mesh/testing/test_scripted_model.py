@@ -212,7 +212,7 @@ def test_faults_strike_a_graphs_node_and_meet_its_retry_policy():
         assert run.causes[0].startswith("the node `pay` in `clerk` (test_scripted_model.py:")
 
 
-def test_it_stands_in_for_the_local_model():
+def test_a_scripted_model_stands_in_for_the_local_model():
     agent = Agent("guide")
 
     @agent.skill

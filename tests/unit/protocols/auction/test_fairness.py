@@ -199,7 +199,7 @@ def told_of_room(mesh: Mesh) -> list[str]:
     return [to for _, to, message in mesh.sent if isinstance(message, Vacancy)]
 
 
-def test_what_was_given_back_is_remembered_of_so_many_demands_only(
+def test_returned_slots_are_remembered_for_a_limited_number_of_demands(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("protocols.auction.issuer.DEMANDS_LIMIT", 3)

@@ -329,7 +329,7 @@ def test_memories_of_decided_bids_are_bounded() -> None:
     mesh["b"].auction.check()
 
 
-def test_those_turned_away_are_bounded() -> None:
+def test_the_memory_of_declined_invitations_is_bounded() -> None:
     mesh = Mesh("b", *[f"liar-{number}" for number in range(600)])
     mesh.submit("b", CapacityChanged(*SKILL, 1))
     mesh.deliver("liar-0", "b", invite("liar-0", 1, "b"))

@@ -400,7 +400,9 @@ def test_a_false_superseder_hides_nothing_for_long(is_head_shown: bool, has_gaps
     assert boards.are_equal
 
 
-def test_what_coded_symbols_cannot_tell_all_hashes_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repair_falls_back_to_all_hashes_if_coded_symbols_do_not_suffice(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(repair, "FIRST_SYMBOLS", 1)
     monkeypatch.setattr(repair, "SYMBOLS_LIMIT", 1)
     boards = Boards(5)

@@ -54,7 +54,7 @@ def test_all_else_is_there_and_it_is_said_what_is_not(boards):
     one.board.check()
 
 
-def test_its_number_is_not_used_again_and_nobody_blames_anybody(boards):
+def test_the_number_of_an_unreadable_op_is_not_reused_and_nobody_is_blamed(boards):
     one, *_ = boards.peers
     one.restart(boards.now)
     boards.meet(*boards.peers)

@@ -348,7 +348,7 @@ def test_what_nobody_needs_is_collected_after_a_while() -> None:
     assert anna.machine.kept_bytes == 0
 
 
-def test_who_needs_what_outlives_the_peer() -> None:
+def test_the_holds_on_a_blob_survive_a_restart() -> None:
     exchange, anna, _, _ = three()
     blob, loose = anna.put(content_of(2)), anna.put(content_of(1))
     exchange.submit(anna, commands.HoldBlob(blob, "task-1"))

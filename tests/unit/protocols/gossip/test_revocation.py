@@ -52,7 +52,7 @@ def hear_statement(one: One, envelope: Signed, link: int = 1) -> tuple[Effect, .
     return effects
 
 
-def test_a_revoked_member_is_told_why_and_is_none_any_more() -> None:
+def test_a_revoked_member_gets_the_revocation_and_is_removed() -> None:
     one = One(members=4)
     effects = one.submit(Proclaim(revocation(peer_id(2))))
     assert one.state(2) is None
@@ -124,7 +124,7 @@ def test_members_of_a_revoked_issuer_go_and_come_back_with_another_credential() 
     assert one.state(1) == "alive"
 
 
-def test_who_has_a_revoked_serial_goes_and_the_key_may_come_again() -> None:
+def test_a_member_with_a_revoked_serial_is_removed_and_may_return_with_a_new_one() -> None:
     one = One()
     one.hear(1, record(1, credential=chain(1, serial=7)))
     one.hear(2, record(2, credential=chain(2, serial=8)))

@@ -144,7 +144,7 @@ def test_a_join_has_the_same_bytes_in_every_release() -> None:
     assert msgspec.msgpack.decode(said, type=Join) == ANNA.join(SECRET)
 
 
-def test_so_many_invitations_are_open_and_no_more() -> None:
+def test_the_number_of_open_invitations_is_limited() -> None:
     inviter = Inviter()
     for number in range(OPEN_LIMIT):
         inviter.open(number.to_bytes(16, "big"), valid_ns=MINUTE_NS)

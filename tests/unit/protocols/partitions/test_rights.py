@@ -34,7 +34,9 @@ def sent_as_replica(cluster, name):
 @pytest.mark.parametrize(
     ("founders", "voters", "learners"), [("m", "m", ""), ("mn", "m", "n"), ("mno", "mno", "")]
 )
-def test_they_get_no_replica_and_still_learn_the_routes(founders, voters, learners):
+def test_peers_without_the_right_get_no_replica_and_still_learn_the_routes(
+    founders, voters, learners
+):
     cluster = mesh_of(founders, "az", partitions=4)
     cluster.run(40)
     for partition in range(4):
@@ -54,7 +56,7 @@ def test_a_lost_replica_waits_for_a_peer_that_has_the_right():
     cluster.until(lambda: cluster.voters() == "abd")
 
 
-def test_they_create_no_replica_when_they_are_asked_to():
+def test_peers_without_the_right_create_no_replica_when_they_are_asked_to():
     cluster = mesh_of("a", "x")
     wanted = ReplicaWanted(read_founding(cluster["a"].store), cluster.route(), 1)
     cluster.receive("x", "a", wanted)
@@ -69,13 +71,13 @@ def test_they_create_no_replica_when_they_are_asked_to():
     "command",
     [Recover(0, is_empty=True), Recover(0, id_of("a")), SurveyReplicas(1), Evacuate(id_of("a"))],
 )
-def test_they_refuse_to_move_or_recover_replicas(command):
+def test_peers_without_the_right_refuse_to_move_or_recover_replicas(command):
     cluster = mesh_of("ab", "x")
     with pytest.raises(Refused, match="may not hold replicas"):
         cluster.submit("x", command)
 
 
-def test_they_take_no_part_in_a_survey():
+def test_peers_without_the_right_take_no_part_in_a_survey():
     cluster = mesh_of("ab", "x")
     cluster.submit("b", SurveyReplicas(1))
     cluster.run(1)

@@ -164,7 +164,7 @@ def test_the_lost_come_back_when_the_recovery_is_history(heights: int, later: li
     assert all(peer.blamed == [] for peer in mesh.peers)
 
 
-def test_one_that_missed_two_recoveries_follows_both() -> None:
+def test_a_peer_that_missed_two_recoveries_follows_both() -> None:
     mesh, left = lost(1)
     left[0].put(500, put("a", b"1"))
     mesh.run(5)

@@ -126,7 +126,7 @@ def test_a_list_of_an_epoch_that_has_begun_is_not_proposed() -> None:
         Ballots(signer(0), BALLOT_MESH, 1).submit(ProposeElectorate(bundle(3, 2)), NOW)
 
 
-def test_of_those_that_decided_before_one_honest_elector_at_least_tells_everybody() -> None:
+def test_at_least_one_honest_former_elector_tells_everybody_of_the_new_electorate() -> None:
     telling = []
     for index in range(4):
         effects = machine(index).submit(AdoptElectorate(bundle(5, 2)), NOW)
@@ -199,7 +199,7 @@ def test_electors_that_were_cut_off_while_they_were_replaced_learn_who_followed(
         assert peer.blamed == []
 
 
-def test_who_is_to_be_an_elector_and_is_not_after_all_learns_it() -> None:
+def test_a_peer_learns_that_a_later_electorate_has_dropped_its_appointment() -> None:
     mesh = LogMesh(4, outsiders=2)
     late = mesh.peers[5]
     first, last = bundle_of([0, 1, 2, 3, 5], 2), bundle_of([0, 1, 2, 4], 3)

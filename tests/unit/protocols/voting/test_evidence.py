@@ -159,7 +159,7 @@ def test_who_comes_later_is_shown_what_is_kept() -> None:
     assert [len(each) for each in offences(mesh)] == [1, 0, 0, 0, 1]
 
 
-def test_what_proves_nothing_is_its_bringers_offence() -> None:
+def test_evidence_that_proves_nothing_is_blamed_on_its_sender() -> None:
     mesh = BallotMesh(4)
     elector, liar = mesh.peers[0], signer(2).peer
     bent = EvidenceShown(signer(1).peer, two_answers(place=3))

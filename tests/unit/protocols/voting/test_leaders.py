@@ -44,7 +44,7 @@ def test_a_rest_has_a_longest() -> None:
         assert resting(leaders, after(now)) == []
 
 
-def test_who_leads_something_to_its_end_is_as_good_as_new() -> None:
+def test_a_leader_that_succeeds_has_its_failures_forgotten() -> None:
     leaders = Leaders()
     for rests in (0, 1):
         leaders.failed(ELECTORS[1], after(rests))

@@ -219,7 +219,7 @@ def test_a_question_that_a_quorum_can_settle_no_more_is_answered_when_it_is_aske
     assert {answer.reason for answer in told} == {"no-quorum"}
 
 
-def test_what_was_answered_so_is_told_no_second_time_and_may_be_asked_for_anew() -> None:
+def test_a_request_refused_for_lack_of_a_quorum_is_answered_once_and_may_be_made_again() -> None:
     mesh, _ = mesh_with_an_outsider()
     asker = mesh.peers[0]
     mesh.passes = lambda sender, receiver: False

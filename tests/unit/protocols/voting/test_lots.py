@@ -86,7 +86,7 @@ def test_a_secret_that_is_kept_back_is_waited_for_until_a_quorum_has_enough() ->
 
 
 @pytest.mark.parametrize("n", [4, 7, 31])
-def test_one_that_has_heard_a_secret_is_enough_for_it_to_count(n: int) -> None:
+def test_a_secret_counts_if_one_elector_has_heard_it(n: int) -> None:
     made = Lots()
     for place in range(quorum(n)):
         pledge(made, place, n=n)
@@ -229,7 +229,7 @@ def keeps_back(to: bytes, message: msgspec.Struct) -> list[msgspec.Struct]:
     return [] if isinstance(message, OrderSent) and b"reveal" in message.order.body else [message]
 
 
-def test_one_that_keeps_its_secret_back_costs_a_second_and_one_that_is_dead_nothing() -> None:
+def test_an_elector_that_withholds_its_secret_costs_a_second_and_a_dead_one_nothing() -> None:
     mesh = LogMesh(4)
     mesh.down(0)
     want(mesh)
@@ -352,7 +352,7 @@ def test_a_log_that_stands_still_is_asked_once_for_each_lot() -> None:
     assert len(elector.done) == 900
 
 
-def test_it_goes_on_after_restarts_of_all() -> None:
+def test_a_draw_goes_on_after_all_electors_have_restarted() -> None:
     for milliseconds in range(1, 12):
         mesh = LogMesh(4)
         want(mesh)

@@ -68,7 +68,7 @@ def test_what_people_would_call_the_same_is_one_vote(one: object, other: object)
 
 
 @pytest.mark.parametrize(("one", "other"), OTHER)
-def test_whatever_else_differs_makes_two(one: object, other: object) -> None:
+def test_answers_with_other_differences_stay_separate_votes(one: object, other: object) -> None:
     assert normalised(one) != normalised(other)
 
 

@@ -84,7 +84,7 @@ def test_an_elector_signs_nothing_before_a_quorum_has_told_what_it_has_seen_of_i
     assert mesh.by_peer[new.keyring.peer].machine.abstention[0]
 
 
-def test_it_goes_on_as_soon_as_a_quorum_has_told_whoever_else_is_dead() -> None:
+def test_a_restarted_elector_goes_on_once_a_quorum_has_answered_even_if_another_is_dead() -> None:
     mesh, _ = in_the_middle()
     mesh.down(3, is_known=False)
     mesh.restart(1)
@@ -214,7 +214,7 @@ def test_on_an_older_copy_it_leaves_the_ballots_of_before_to_the_others(
     assert any(isinstance(message, VoteShown) for message in sent), "it signs in what is new"
 
 
-def test_that_it_is_on_an_older_copy_outlasts_another_start() -> None:
+def test_an_elector_remembers_across_a_restart_that_its_disk_is_an_older_copy() -> None:
     mesh, copy = in_the_middle()
     mesh.restart(1, copy=copy)
     mesh.run(0.021)
@@ -271,7 +271,7 @@ def test_ballots_that_are_over_tell_of_an_older_copy_though_all_have_started_aga
     assert not any(isinstance(message, SIGNED) for message in sent)
 
 
-def test_its_own_answer_in_a_certificate_shows_that_its_disk_is_old() -> None:
+def test_an_electors_own_answer_in_a_certificate_shows_that_its_disk_is_old() -> None:
     mesh = BallotMesh(4)
     mesh.peers[0].delay_ns = 20_000_000
     mesh.open()
@@ -283,7 +283,7 @@ def test_its_own_answer_in_a_certificate_shows_that_its_disk_is_old() -> None:
     assert again.of(events.DiskFoundOld)
 
 
-def test_who_had_no_vote_nullifies_nothing_that_it_finalised() -> None:
+def test_an_elector_without_a_vote_nullifies_nothing_that_it_finalised() -> None:
     mesh = BallotMesh(5)
     for elector in mesh.peers:
         elector.delay_ns = 20_000_000
@@ -298,7 +298,7 @@ def test_who_had_no_vote_nullifies_nothing_that_it_finalised() -> None:
     mesh.run(60)
 
 
-def test_what_it_asked_in_a_forgotten_life_is_not_asked_again_under_the_same_id() -> None:
+def test_an_elector_on_an_older_disk_does_not_reuse_the_id_of_a_ballot() -> None:
     mesh = BallotMesh(4)
     copy = list(mesh.peers[1].disk)
     mesh.restart(1)
@@ -313,7 +313,7 @@ def test_what_it_asked_in_a_forgotten_life_is_not_asked_again_under_the_same_id(
     assert len({ballot_id(asked.request), *ids}) == 3
 
 
-def test_what_it_said_before_it_was_left_is_no_news_however_often_it_is_shown() -> None:
+def test_an_electors_earlier_votes_do_not_make_a_current_disk_look_old() -> None:
     mesh = BallotMesh(4)
     for _ in range(3):
         mesh.open()
@@ -367,7 +367,7 @@ def test_what_is_told_to_an_earlier_life_or_by_a_stranger_counts_for_nothing() -
     assert not new.machine.receive(stranger, stranger, Enquiry(1), mesh.now)
 
 
-def test_what_it_leaves_alone_has_a_limit_and_what_began_before_this_start_is_in_it() -> None:
+def test_the_bars_of_an_elector_are_limited_and_include_ballots_from_before_its_start() -> None:
     mesh, copy = in_the_middle()
     of_before = [BarRecord(number.to_bytes(32, "big"), 7) for number in range(BARS_LIMIT)]
     new = mesh.restart(1, copy=[*copy, *of_before])

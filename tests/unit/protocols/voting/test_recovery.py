@@ -94,7 +94,7 @@ def test_a_restarted_elector_that_is_told_the_same_list_keeps_what_it_has_signed
     assert own_votes(elector) == before
 
 
-def test_it_is_told_once_and_survives_restarts_whole_and_compacted() -> None:
+def test_a_recovery_is_reported_once_and_survives_restarts_with_or_without_compaction() -> None:
     mesh = LogMesh(4)
     filled(mesh, 5)
     mesh.down(2)
@@ -226,7 +226,7 @@ def test_nobody_can_put_a_recovery_into_a_block() -> None:
     assert wall_ms > block.time_ms
 
 
-def test_what_those_before_still_say_at_the_height_is_neither_heard_nor_blamed() -> None:
+def test_messages_of_the_former_electors_at_that_height_are_ignored_and_not_blamed() -> None:
     mesh = LogMesh(4)
     filled(mesh, 3)
     told(mesh, [0], recovery_of([0, 1], mesh.peers[0]))
@@ -290,7 +290,7 @@ def test_ballots_follow_at_once_and_everybody_passes_it_on() -> None:
         assert shown == {signer(place).peer for place in range(5) if place != index}
 
 
-def test_one_that_is_asked_for_it_takes_it_and_tells_the_log() -> None:
+def test_a_peer_that_is_asked_to_propose_a_recovery_adopts_it_and_tells_the_log() -> None:
     for index in (0, 4):
         made = machine(index)
         effects = made.submit(ProposeElectorate(ballots_of(2)), NOW)
@@ -300,7 +300,7 @@ def test_one_that_is_asked_for_it_takes_it_and_tells_the_log() -> None:
             made.submit(ProposeElectorate(ballots_of(2)), NOW)
 
 
-def test_whoever_comes_later_is_told_by_those_that_took_over() -> None:
+def test_a_member_that_comes_later_gets_the_roll_from_the_new_electors() -> None:
     made = machine(0)
     made.submit(ProposeElectorate(ballots_of(2)), NOW)
     effects = made.submit(up(signer(5).peer), NOW)

@@ -158,7 +158,9 @@ def test_an_error_whose_text_never_ends_is_not_waited_for(monkeypatch: pytest.Mo
         ("stop the loop", ""),
     ],
 )
-def test_who_breaks_the_loop_ends_alone(client: Client, how: str, kind: str) -> None:
+def test_a_handler_that_breaks_the_event_loop_ends_without_the_others(
+    client: Client, how: str, kind: str
+) -> None:
     pid = client.call("beside")
     beside = client.submit("beside")
     ended = client.submit("breaks", how=how).outcome(10)
@@ -166,7 +168,9 @@ def test_who_breaks_the_loop_ends_alone(client: Client, how: str, kind: str) -> 
     assert beside.result(10) == pid
 
 
-def test_who_exits_while_it_is_stopped_ends_alone(peer: FakePeer, client: Client) -> None:
+def test_a_handler_that_exits_while_it_is_being_stopped_ends_without_the_others(
+    peer: FakePeer, client: Client
+) -> None:
     pid = client.call("beside")
     stopped = client.submit("exits_when_stopped")
     until(lambda: peer.driver.tasks[stopped.id].progress, "the handler to begin")
@@ -176,7 +180,7 @@ def test_who_exits_while_it_is_stopped_ends_alone(peer: FakePeer, client: Client
     assert client.submit("beside").result(10) == pid
 
 
-def test_half_a_letter_in_an_error_is_told(client: Client) -> None:
+def test_a_lone_surrogate_in_an_error_is_reported_escaped(client: Client) -> None:
     with pytest.raises(TaskFailed, match=r"ValueError: cut \\ud83d"):
         client.call("plain", how="half a letter")
 

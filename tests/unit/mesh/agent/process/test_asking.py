@@ -149,7 +149,9 @@ def test_a_coroutine_that_does_not_answer_in_time_is_cancelled_and_its_agent_sic
 
 
 @pytest.mark.parametrize("answer", [1.5, object()])
-def test_what_is_no_answer_is_a_sickness(agent: Agent, answer: object) -> None:
+def test_an_invalid_answer_from_a_health_handler_makes_the_agent_sick(
+    agent: Agent, answer: object
+) -> None:
     agent.health(timeout=PATIENCE_S)(lambda: answer)
     heard = Heard(agent)
     heard.asking.look()

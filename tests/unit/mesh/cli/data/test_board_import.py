@@ -56,7 +56,7 @@ def test_another_mesh_gets_everything(run):
     assert run("abcde", mesh="two") == "abcde"
 
 
-def test_it_waits_for_a_rate_limit_but_not_for_ever(run, monkeypatch):
+def test_an_import_waits_for_a_rate_limit_but_not_for_ever(run, monkeypatch):
     monkeypatch.setattr("time.sleep", lambda _: None)
     limited = Refused("RateLimited", "wait", retry_after=100)
     with pytest.raises(Refused):
@@ -64,7 +64,7 @@ def test_it_waits_for_a_rate_limit_but_not_for_ever(run, monkeypatch):
     assert run("abcde") == "e"
 
 
-def test_it_works_without_a_place_for_checkpoints(run, tmp_path, monkeypatch, capsys):
+def test_an_import_works_without_a_place_for_checkpoints(run, tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "entries.csv"))
     assert run("abcde") == "abcde"
     assert capsys.readouterr().err.count("cannot be written") == 1

@@ -65,7 +65,7 @@ def test_a_peer_that_has_left_is_asked_last(monkeypatch: pytest.MonkeyPatch) -> 
     assert folder.tasks() == []
 
 
-def test_where_nobody_answers_that_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_tasks_raises_no_peer_if_nobody_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NoPeer):
         Folder(monkeypatch, a=None, b=None).tasks()
 

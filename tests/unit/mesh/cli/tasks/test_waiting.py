@@ -54,7 +54,7 @@ def wait(
     return 0
 
 
-def test_it_returns_once_the_task_has_ended(
+def test_wait_returns_once_the_task_has_ended(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     world = World(ends_at=600)
@@ -64,7 +64,7 @@ def test_it_returns_once_the_task_has_ended(
     assert world.asked < 620, "pauses grow"
 
 
-def test_it_looks_at_once_and_soon_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_polls_at_once_and_soon_again(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(ends_at=0)
     assert wait(monkeypatch, world, 0) == 0
     assert (world.asked, world.now) == (1, 100.0)
@@ -104,7 +104,7 @@ class Failover(World):
         return row
 
 
-def test_it_waits_while_the_partition_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_goes_on_while_the_partition_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     assert wait(monkeypatch, Failover(ends_at=30), None) == 0
     with pytest.raises(Refused, match="Unavailable"):
         wait(monkeypatch, Failover(ends_at=30), 5)

@@ -69,7 +69,7 @@ def test_the_tasks_of_a_map_are_counted_and_stopped_by_their_key(monkeypatch):
     assert many_go_on("m", 9, None).startswith("1 task goes on (z): ")
 
 
-def test_where_no_peer_answers_they_are_counted_as_they_were_given(monkeypatch):
+def test_without_a_peer_the_running_tasks_are_counted_as_they_were_submitted(monkeypatch):
     def nobody(*_):
         raise NoPeer("nobody")
 

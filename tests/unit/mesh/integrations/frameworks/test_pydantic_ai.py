@@ -209,6 +209,6 @@ def test_outside_handlers_it_is_the_agent_that_it_was():
     assert asyncio.run(output(agent_of(), "hello")) == "hello"
 
 
-def test_it_is_not_added_under_trio():
+def test_a_pydantic_ai_agent_is_refused_under_trio():
     with pytest.raises(TypeError, match="needs asyncio"):
         mesh.Agent("a", loop="trio").add(agent_of())

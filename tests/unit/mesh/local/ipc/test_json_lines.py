@@ -63,7 +63,7 @@ def lines(peer: FakePeer) -> Iterator[Lines]:
     connected.close()
 
 
-def test_a_client_submits_and_is_told_the_end(lines: Lines) -> None:
+def test_a_client_submits_a_task_and_gets_its_result(lines: Lines) -> None:
     lines.say(HELLO)
     assert lines.hear("welcome")["name"] == "peer-1"
     lines.say({"type": "submit", "request": 5, "skill": "echo", "inputs": [{"n": 1}, {"n": 2}]})
@@ -76,7 +76,7 @@ def test_a_client_submits_and_is_told_the_end(lines: Lines) -> None:
     assert [values[task] for task in accepted["tasks"]] == [{"n": 1}, {"n": 2}]
 
 
-def test_a_client_that_has_no_more_to_say_is_told_what_it_asked(lines: Lines) -> None:
+def test_a_client_that_closes_its_sending_side_still_gets_its_answers(lines: Lines) -> None:
     lines.say(
         HELLO,
         {"type": "submit", "request": 1, "skill": "sleep", "inputs": [{"seconds": 0.1}]},
@@ -124,7 +124,7 @@ def test_a_worker_offers_a_skill_and_runs_it(peer: FakePeer, lines: Lines) -> No
         b'{"type":"hello","pid":1' + b"0" * 30 + b',"role":"client"}',
     ],
 )
-def test_what_is_no_message_is_refused_in_json_and_ends_the_connection(
+def test_a_malformed_line_is_refused_in_json_and_ends_the_connection(
     lines: Lines, line: bytes
 ) -> None:
     lines.sock.sendall(line + b"\n")
@@ -261,7 +261,7 @@ def test_text_that_is_not_base64_refuses_only_its_request() -> None:
     assert "`$.spans[0]` holds bytes" in refusal.message
 
 
-def test_numbers_that_json_cannot_say_are_told_as_text() -> None:
+def test_nan_and_infinity_are_sent_as_text() -> None:
     told = [float("nan"), [float("inf")], {"least": float("-inf")}, None, 1.5]
     line = pack_line(Answer(request=1, value=msgspec.Raw(msgspec.msgpack.encode(told))))
     read = json.loads(line, parse_constant=pytest.fail)["value"]

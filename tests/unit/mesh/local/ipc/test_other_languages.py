@@ -49,7 +49,7 @@ def agent(peer: FakePeer, *command: str, skill: str) -> Iterator["subprocess.Pop
         process.communicate()
 
 
-def test_an_agent_of_sockets_and_json_alone(peer: FakePeer) -> None:
+def test_an_agent_that_uses_only_sockets_and_json_works(peer: FakePeer) -> None:
     plain = [sys.executable, "-S", str(EXAMPLES / "plain_agent.py")]
     with agent(peer, *plain, skill="reverse"), Client(address=peer.socket) as client:
         assert list(client.map("reverse", [{"text": "abc"}, {"text": "žluťoučký"}])) == [

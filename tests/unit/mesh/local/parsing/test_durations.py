@@ -47,12 +47,12 @@ def test_another_type_is_refused_by_name(given):
 
 @pytest.mark.parametrize("caught", [TypeError, ValueError])
 @pytest.mark.parametrize("given", ["soon", [5]], ids=repr)
-def test_a_handler_for_either_released_error_catches_a_wrong_duration(given, caught):
+def test_a_wrong_duration_is_both_a_type_error_and_a_value_error(given, caught):
     with pytest.raises(caught):
         seconds_of(given)
 
 
-def test_a_flag_is_a_number_only_where_it_always_was():
+def test_true_and_false_are_durations_only_for_options_that_always_took_them():
     assert (seconds_of(False), seconds_of(True), Bid(seconds=False).seconds) == (0, 1, 0)
     for name in ("timeout", "cache", "backoff", "retention"):
         with pytest.raises(TypeError, match=f"{name}=True is not a duration"):

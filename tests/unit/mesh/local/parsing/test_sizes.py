@@ -22,7 +22,7 @@ def test_an_amount_is_a_number_with_a_unit(text: str | int, count: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "MB", "-1MB", "1 mile", "1e9", "12 MBs", True])
-def test_anything_else_is_not(text: str) -> None:
+def test_a_text_that_is_not_an_amount_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not an amount of memory"):
         bytes_of(text)
 

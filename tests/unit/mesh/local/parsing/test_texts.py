@@ -24,7 +24,7 @@ ENCODINGS = ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]
 @pytest.mark.parametrize("read", [text_of, streamed])
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_a_text_is_the_same_in_every_encoding_that_can_be_told(read, mark, encoding):
+def test_a_text_reads_the_same_in_every_detectable_encoding(read, mark, encoding):
     """This pins `json.detect_encoding`, which Python does not document."""
     for text in ("naïve 网\n😀", "ab", ""):
         assert read((mark + text).encode(encoding)) == text
@@ -86,13 +86,13 @@ def test_a_text_that_does_not_end_is_refused_at_the_limit():
         ("\n\n[" + "9" * 4301 + "]\n1", "a whole number of more than 4300 digits"),
     ],
 )
-def test_what_is_no_json_is_told_by_its_cause_and_what_to_write(text, word):
+def test_invalid_json_is_refused_with_its_cause_and_what_to_write(text, word):
     with pytest.raises(ValueError, match=word) as told:
         parse_json(text)
     assert "\n" not in str(told.value)
 
 
-def test_json_keeps_what_it_says():
+def test_valid_json_is_parsed_unchanged():
     assert parse_json(' {"a": [1, 2.5, -0.0, 1e3, null, true, "“é”"]}\r\n') == {
         "a": [1, 2.5, -0.0, 1000.0, None, True, "“é”"]
     }
@@ -107,7 +107,7 @@ def test_json_keeps_what_it_says():
         (b"a = 1\nb = \xff", "line 2 is not valid UTF-8"),
     ],
 )
-def test_what_is_no_toml_is_told_with_its_place(data, word):
+def test_invalid_toml_is_refused_with_its_position(data, word):
     with pytest.raises(ValueError, match=word):
         parse_toml(data)
 

@@ -12,7 +12,7 @@ from protocols.partitions.storage.layout import decode_stored
 
 
 @pytest.mark.parametrize("data", [b"\x91\xa1\xff", b"\x91" * 500_000, b"\x92"], ids=len)
-def test_bytes_that_do_not_decode(data):
+def test_undecodable_bytes_raise_the_meshs_own_errors(data):
     with pytest.raises(StorageCorrupt):
         decode_stored(data, list)
     with pytest.raises(Refused, match="does not decode"):
@@ -22,6 +22,6 @@ def test_bytes_that_do_not_decode(data):
 
 
 @pytest.mark.parametrize("amount", ["9" * 400, "99999999TiB", 2**63], ids=range(3))
-def test_an_amount_that_no_format_can_store(amount):
+def test_an_amount_too_large_to_store_is_refused(amount):
     with pytest.raises(ValueError, match="too large"):
         bytes_of(amount)

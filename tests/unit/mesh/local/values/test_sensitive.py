@@ -60,11 +60,11 @@ def test_marked_texts_and_numbers_are_found_with_their_places() -> None:
 
 
 @pytest.mark.parametrize("value", [None, 3, [], "text", {"account": 5}, {"codes": {"x": 1}}])
-def test_what_does_not_fit_the_schema_is_left_as_it_is(value: Any) -> None:
+def test_a_value_that_does_not_fit_the_schema_is_left_unmasked(value: Any) -> None:
     assert Marks(SCHEMA).masked(value) == value
 
 
-def test_a_value_that_is_as_deep_as_it_likes_is_walked_to_a_depth() -> None:
+def test_a_very_deep_value_is_walked_only_up_to_the_depth_limit() -> None:
     node = {"type": "object", "properties": {"next": {"$ref": "#/$defs/Node"}}}
     schema = json.dumps({"$ref": "#/$defs/Node", "$defs": {"Node": node}})
     deep: Any = {}
@@ -83,13 +83,13 @@ def test_a_schema_that_sends_the_search_in_circles_marks_everything(
     assert marks.texts({"a": "text"}) == ["a", "text"]
 
 
-def test_only_marks_mark() -> None:
+def test_a_field_that_is_merely_named_sensitive_is_not_a_mark() -> None:
     assert is_marked(SCHEMA)
     assert not is_marked(json.dumps(msgspec.json.schema(dict[str, int])))
     assert not is_marked('{"properties": {"sensitive": {"type": "boolean"}}}')
 
 
-def test_what_is_wrong_with_a_sensitive_value_is_told_without_it() -> None:
+def test_a_validation_error_does_not_quote_a_sensitive_value() -> None:
     fault = compile_schema(SCHEMA.encode())({"account": {"user": "ada", "password": 987654}})
     assert fault is not None
     assert "987654" not in fault

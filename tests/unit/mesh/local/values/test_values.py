@@ -128,13 +128,15 @@ VALUES: list[tuple[Any, Any]] = [
 
 
 @pytest.mark.parametrize(("value", "arrives"), VALUES, ids=repr)
-def test_a_value_arrives_as_what_it_stands_for(value: Any, arrives: Any) -> None:
+def test_a_value_of_another_library_arrives_as_its_built_in_equivalent(
+    value: Any, arrives: Any
+) -> None:
     came = sent(value)
     assert came == arrives
     assert type(came) is type(arrives)
 
 
-def test_numbers_that_are_none_and_infinity_arrive_as_they_are() -> None:
+def test_nan_and_infinity_arrive_unchanged() -> None:
     first, *others = sent([nan, inf, np.float32(-inf)])
     assert isnan(first)
     assert others == [inf, -inf]
@@ -161,7 +163,7 @@ def test_numbers_that_are_none_and_infinity_arrive_as_they_are() -> None:
         (range(10**15), "too large"),
     ],
 )
-def test_what_cannot_travel_is_refused_by_place_and_type(value: Any, said: str) -> None:
+def test_an_unserialisable_value_is_refused_with_its_path_and_type(value: Any, said: str) -> None:
     with pytest.raises(TypeError, match=said):
         encode_plain(value)
 
@@ -175,19 +177,19 @@ def test_what_cannot_travel_is_refused_by_place_and_type(value: Any, said: str) 
         ({"\ud83d": 1}, "cannot be written as UTF-8"),
     ],
 )
-def test_what_cannot_be_written_is_refused_by_its_place(value: Any, said: str) -> None:
+def test_a_value_that_cannot_be_encoded_is_refused_with_its_path(value: Any, said: str) -> None:
     with pytest.raises(Refused, match=said):
         encode_inputs(value)
 
 
-def test_what_holds_itself_is_refused() -> None:
+def test_a_value_that_contains_itself_is_refused() -> None:
     endless: list[Any] = [np.int8(1)]
     endless.append(endless)
     with pytest.raises(Refused, match="contains itself"):
         encode_plain(endless)
 
 
-def test_what_changes_while_it_is_encoded_ends_no_process() -> None:
+def test_a_value_that_changes_while_it_is_encoded_does_not_crash_the_process() -> None:
     class Changing:
         def model_dump(self, **options: Any) -> int:
             values.clear()

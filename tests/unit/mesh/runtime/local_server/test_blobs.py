@@ -100,7 +100,9 @@ async def test_what_was_put_is_kept_and_read_and_removed(tmp_path: Path) -> None
         assert rig.files() == []
 
 
-async def test_it_is_answered_when_it_is_recorded_and_told_by_its_name(tmp_path: Path) -> None:
+async def test_a_put_is_answered_once_it_is_recorded_and_its_event_names_the_blob(
+    tmp_path: Path,
+) -> None:
     async with running(tmp_path / "blobs") as rig:
         ref = await rig.blobs.put(b"x")
         event, _ = rig.events
@@ -133,7 +135,9 @@ async def test_pieces_come_in_order_and_what_is_wrong_is_refused(tmp_path: Path)
         assert await rig.blobs.get(told) == b"abcd"
 
 
-async def test_one_that_grows_over_the_limit_is_refused_and_leaves_nothing(tmp_path: Path) -> None:
+async def test_an_upload_that_grows_over_the_limit_is_refused_and_leaves_nothing(
+    tmp_path: Path,
+) -> None:
     async with running(tmp_path / "blobs") as rig:
         begun = await rig.service.put({"data": b"x"})
         with pytest.raises(Refused, match="TooLarge"):
@@ -143,7 +147,7 @@ async def test_one_that_grows_over_the_limit_is_refused_and_leaves_nothing(tmp_p
             await rig.service.put({**begun})
 
 
-async def test_so_many_are_put_at_once_and_what_is_left_lying_makes_room(
+async def test_concurrent_uploads_are_limited_and_idle_ones_make_room(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path / "blobs") as rig:

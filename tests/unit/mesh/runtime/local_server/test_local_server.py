@@ -338,7 +338,9 @@ def test_a_client_that_leaves_is_forgotten_and_its_tasks_go_on(peer: FakePeer, d
     assert peer.driver.executions == 1
 
 
-def test_what_is_asked_by_who_is_gone_is_given_up(peer: FakePeer, dial: Dial) -> None:
+def test_the_request_of_a_client_that_has_disconnected_is_given_up(
+    peer: FakePeer, dial: Dial
+) -> None:
     wire = dial()
     wire.send(Ask(request=1, verb="board.sql"), Ping(request=2))
     assert isinstance(wire.receive(), Pong)

@@ -18,7 +18,9 @@ from mesh.runtime.local_server.views.certificates import look_alikes
         (["x"], "x", "one is a list, the other a text"),
     ],
 )
-def test_what_sets_them_apart_is_said(one: object, other: object, difference: str) -> None:
+def test_the_difference_between_two_similar_answers_is_described(
+    one: object, other: object, difference: str
+) -> None:
     (pair,) = look_alikes([one, "something else", other])
     assert pair["answers"] == [one, other]
     assert pair["difference"].startswith(difference)

@@ -50,7 +50,7 @@ async def test_a_socket_that_is_gone_is_made_anew_and_once(
     nursery.cancel_scope.cancel()
 
 
-async def test_where_there_is_no_place_for_it_it_waits_for_one(
+async def test_the_keeper_waits_if_there_is_no_place_for_the_socket(
     tmp_path: Path, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     places = Places(tmp_path)

@@ -135,7 +135,7 @@ async def test_a_credential_is_signed_only_once_the_use_is_on_disk(scene: Scene)
     assert scene.answers == [Welcome(b"chain", "ours", (HERE,))]
 
 
-async def test_what_the_machine_refuses_the_door_says(scene: Scene) -> None:
+async def test_the_handshake_port_passes_on_the_state_machines_refusal(scene: Scene) -> None:
     scene.come(ANNA.join(b"g" * 16))
     assert scene.refusal() == "unknown-invitation"
 
@@ -213,7 +213,7 @@ async def test_an_issuers_key_that_broke_meanwhile_is_told(scene: Scene) -> None
     assert scene.refusal() == "no-issuer"
 
 
-async def test_who_has_no_token_keeps_nobody_out(scene: Scene) -> None:
+async def test_joins_without_a_valid_token_do_not_keep_others_out(scene: Scene) -> None:
     for _ in range(JOINS_LIMIT + 1):
         scene.come(ANNA.join(b"g" * 16))
         assert scene.refusal() == "unknown-invitation"
@@ -222,7 +222,7 @@ async def test_who_has_no_token_keeps_nobody_out(scene: Scene) -> None:
     assert isinstance(scene.answers.pop(), Welcome)
 
 
-async def test_so_many_proofs_are_verified_in_a_while(scene: Scene) -> None:
+async def test_the_proofs_that_are_verified_in_a_time_window_are_limited(scene: Scene) -> None:
     for _ in range(JOINS_LIMIT):
         scene.come(ANNA.join(SECRET, wall_s=0))
         assert scene.refusal() == "clock-off"
@@ -250,6 +250,6 @@ async def test_wrong_arguments_are_refused(arguments: Callable[[], object]) -> N
         await Scene().desk.invite(arguments())
 
 
-async def test_who_went_away_before_the_answer_is_nobody_to_answer(scene: Scene) -> None:
+async def test_a_newcomer_that_has_left_before_the_answer_gets_none(scene: Scene) -> None:
     scene.desk.notify(InvitationRedeemed(99, KEY, ANNA.keyring.peer, ANNA.curve, "anna"))
     assert scene.answers == []

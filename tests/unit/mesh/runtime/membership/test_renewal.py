@@ -58,7 +58,7 @@ async def test_a_door_renews_nothing_for_a_bad_credential(kind: str) -> None:
             assert await knocking.is_left_unanswered(), "it is not listened to for a while"
 
 
-async def test_who_signs_nothing_says_so_and_goes_on_listening() -> None:
+async def test_a_peer_that_is_not_an_issuer_says_so_and_goes_on_listening() -> None:
     anna, keys = Neighbour(Authority(), 2, dict[bytes, Contact]()), new_curve_keys()
     async with anna.up(), newcomer(keys, anna) as knocking:
         for _ in range(2):
@@ -197,7 +197,7 @@ async def test_what_join_left_in_the_folder_is_taken_before_anybody_is_asked() -
     assert asked == []
 
 
-async def test_what_is_no_good_in_the_folder_keeps_nobody_from_asking() -> None:
+async def test_an_invalid_credential_in_the_folder_does_not_prevent_a_renewal() -> None:
     told, asked = await renewed(
         Core(3, named=2), Signer(None), lambda n: Renewed(GOOD), Membership(kept=b"bad")
     )
@@ -205,7 +205,7 @@ async def test_what_is_no_good_in_the_folder_keeps_nobody_from_asking() -> None:
     assert asked == [2]
 
 
-async def test_whose_credential_has_ended_is_told_that_this_is_why() -> None:
+async def test_a_peer_whose_credential_has_expired_is_given_that_as_the_reason() -> None:
     def door(number: int) -> Answer:
         return TurnedAway("expired", "it expired 301 s ago")
 
@@ -256,7 +256,7 @@ async def test_any_issuer_may_sign_when_others_are_down_or_sign_badly() -> None:
     assert asked[-1] == 3
 
 
-async def test_what_each_said_is_told_where_nobody_signs() -> None:
+async def test_a_failed_renewal_reports_the_refusals_of_the_peers_that_were_asked() -> None:
     told, asked = await renewed(
         Core(DOORS_LIMIT + 5), Signer(None), lambda n: TurnedAway("expired", "it expired")
     )

@@ -24,7 +24,7 @@ ANNA, YEAR_MS = b"a" * PEER_ID_BYTES, 365 * 86_400_000
         (PeerRevoked(ANNA, "anna", "revoked", "", ANNA), False),
     ],
 )
-def test_it_counts_for_as_long_as_the_peer_may_return(tmp_path, event, counts):
+def test_an_absent_peers_retention_counts_for_as_long_as_it_may_return(tmp_path, event, counts):
     (tmp_path / FILE).write_text(json.dumps({text_id(ANNA): YEAR_MS}))
     core, told = SimpleNamespace(gossip=SimpleNamespace(record_of=lambda peer: None)), []
     retentions = Retentions(tmp_path, core, SimpleNamespace(submit=told.append), None)

@@ -78,7 +78,7 @@ def test_every_key_reaches_its_place(tmp_path: Path) -> None:
     )
 
 
-def test_what_is_left_out_is_as_with_up(tmp_path: Path) -> None:
+def test_omitted_settings_have_the_defaults_of_mesh_up(tmp_path: Path) -> None:
     serving = read_serve_file(write(tmp_path, 'dir = "."')).serving()
     assert serving == Serving(in_foreground=True)
     assert not AS_UP.in_foreground
@@ -137,7 +137,7 @@ def test_what_is_no_host_is_told(tmp_path: Path, host: str) -> None:
     assert with_hosts(found, "::1", "").serving().host == "::1"
 
 
-def test_a_process_is_told_all_of_it(tmp_path: Path) -> None:
+def test_all_settings_are_passed_to_the_peers_process(tmp_path: Path) -> None:
     serving = read_serve_file(write(tmp_path, WHOLE.format(**SEED))).serving()
     words = command(tmp_path, "berlin", serving)
     order = msgspec.json.decode(words[-1], type=BecomePeer)

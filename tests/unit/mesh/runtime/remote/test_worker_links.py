@@ -133,7 +133,9 @@ async def test_a_worker_waits_only_for_a_token_that_can_return(autojump_clock, s
         assert peer.sent[-1].is_final == is_final
 
 
-async def test_who_is_turned_away(autojump_clock, monkeypatch):
+async def test_a_worker_with_a_wrong_signature_or_version_or_over_the_limit_is_turned_away(
+    autojump_clock, monkeypatch
+):
     async with attached() as peer:
         assert (await peer.attach("bb", signed_for=b"q" * 32)).is_final
         assert "upgrade" in (await peer.attach("bb", version=0)).reason

@@ -51,7 +51,7 @@ async def test_a_quiet_connection_is_still_watched() -> None:
         assert await mallory.next_event() is LinkEvent.LOST
 
 
-async def test_it_needs_no_message_before_it() -> None:
+async def test_an_endless_first_message_ends_the_link() -> None:
     async with pair() as (anna, bert), admitted(anna) as mallory:
         mallory.begin_without_end(ENDLESS_BYTES)
         assert await mallory.next_event() is LinkEvent.LOST
@@ -128,7 +128,7 @@ async def hear_one(watching: InboundLimits, bound: Socket) -> None:
     watching.hear(frame.get(zmq.SRCFD), len(frame.bytes), str(frame.get("User-Id")))
 
 
-async def test_who_says_more_than_the_data_port_can_hear_is_shown_out(
+async def test_a_sender_that_floods_the_data_port_is_disconnected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inbound_limits, "UNHEARD_TOTAL_LIMIT", 100_000)
@@ -144,7 +144,7 @@ async def test_who_says_more_than_the_data_port_can_hear_is_shown_out(
         assert (out, watching.ended) == ([visitor.key], 1)
 
 
-async def test_what_came_while_the_loop_stood_still_may_be_heard_first(
+async def test_messages_that_came_during_a_stall_of_the_loop_may_be_read_first(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(inbound_limits, "LOOK_EVERY_S", 0.5)
@@ -184,7 +184,9 @@ async def test_a_backlog_has_a_whole_period_to_be_heard_although_the_next_tick_i
         await eventually(lambda: bool(out))
 
 
-async def test_what_somebody_said_counts_when_it_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unread_messages_still_count_after_their_sender_has_left(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(inbound_limits, "LOOK_EVERY_S", 0.5)
     monkeypatch.setattr(inbound_limits, "UNHEARD_TOTAL_LIMIT", 100_000)
     out: list[str] = []
@@ -210,7 +212,7 @@ async def test_what_somebody_said_counts_when_it_has_left(monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     "size", [1, inbound_limits.LONGEST_SHORT, inbound_limits.LONGEST_SHORT + 1]
 )
-async def test_what_was_heard_does_not_count_as_unheard(
+async def test_messages_that_were_read_do_not_count_as_unread(
     monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     async with kept(1_000_000) as (watching, bound, visitor):

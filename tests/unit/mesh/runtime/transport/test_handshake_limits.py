@@ -71,14 +71,14 @@ async def has_ended(connection):
             await trio.lowlevel.wait_readable(connection)
 
 
-async def test_who_stays_too_long_is_shown_out():
+async def test_a_connection_that_stays_too_long_is_closed():
     async with watched_port(lifetime_s=0.05) as watched:
         with os_socket.create_connection(watched.address) as idler:
             await has_ended(idler)
         assert watched.port.ended == 1
 
 
-async def test_who_says_too_much_is_shown_out_whatever_it_says():
+async def test_a_connection_that_sends_too_many_bytes_is_closed():
     async with watched_port() as watched, watched.visitor(b"hello") as chatterbox:
         for _ in range(300):  # Each message is small enough; together they are not.
             chatterbox.send_until_cut_off(bytes(1000))
@@ -117,7 +117,7 @@ async def test_a_connection_does_not_keep_a_reserved_descriptor(monkeypatch):
         assert (watched.port.ended, watched.ended) == (1, [])
 
 
-async def test_who_leaves_by_itself_is_not_counted():
+async def test_a_connection_that_closes_itself_is_not_counted_as_ended_by_the_port():
     async with watched_port() as watched, watched.visitor(b"stay") as visitor:
         visitor.hang_up()
         await eventually(lambda: watched.ended == [1])
@@ -125,7 +125,7 @@ async def test_who_leaves_by_itself_is_not_counted():
         assert watched.port.send(watched.route, b"to nobody")
 
 
-async def test_who_is_not_wanted_any_more_has_the_limits_of_a_handshake_again():
+async def test_a_connection_that_is_no_longer_wanted_has_the_handshake_limits_again():
     async with watched_port() as watched, watched.visitor(b"stay") as visitor:
         watched.is_wanted = False
         await eventually(lambda: watched.ended == [1])

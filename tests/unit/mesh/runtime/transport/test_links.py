@@ -26,7 +26,7 @@ class MuteDialler:
         raise AssertionError("nobody wakes it")
 
 
-async def test_who_does_not_answer_makes_room_for_the_next(
+async def test_a_dial_without_an_answer_makes_room_for_the_next(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
     dialler = MuteDialler()

@@ -26,7 +26,7 @@ def knocks_at(other: Neighbour) -> int:
     return door.accepted + door.turned_away
 
 
-async def test_who_know_each_other_by_gossip_need_no_door() -> None:
+async def test_peers_that_know_each_other_by_gossip_need_no_handshake() -> None:
     anna, bert = two()
     anna.hear_of(bert)
     bert.hear_of(anna)
@@ -105,9 +105,7 @@ async def test_a_revoked_member_stays_out() -> None:
             assert await outside.handshake() is LinkEvent.DENIED
 
 
-async def test_who_came_by_a_credential_that_counts_no_more_comes_to_the_door_with_its_newer() -> (
-    None
-):
+async def test_a_peer_with_an_outdated_credential_repeats_the_handshake_with_its_new_one() -> None:
     """It cannot know by which of its credentials it was let in."""
     anna, bert = two()
     anna.hear_of(bert)

@@ -202,7 +202,7 @@ async def test_a_peer_whose_data_port_alone_is_shut_is_not_taken_for_gone() -> N
             assert anna.core.link_events == []
 
 
-async def test_whose_door_is_at_an_address_is_told_by_its_key() -> None:
+async def test_the_member_at_a_handshake_address_is_identified_by_its_key() -> None:
     anna, bert, carl = neighbours(3)
     known = [Contact(each.id, "tcp://127.0.0.1:1", each.keys.public) for each in (bert, carl)]
     async with anna.up():

@@ -179,7 +179,7 @@ def test_what_was_lost_for_good_is_waited_for_once(is_restarted: bool) -> None:
     assert any(isinstance(told, BoardWritten) and told.replicated for told in b.told)
 
 
-def test_what_was_given_up_is_taken_where_it_comes_all_the_same() -> None:
+def test_an_op_that_was_given_up_is_accepted_if_it_still_arrives() -> None:
     boards = Boards(3)
     a, b, c = boards.peers
     boards.put(a, "k", 1)

@@ -106,7 +106,7 @@ def test_a_disk_that_holds_what_is_no_op_opens_without_it_and_says_why() -> None
     assert peer.live() == {}
 
 
-def test_what_does_not_show_is_not_named_where_it_names_much() -> None:
+def test_a_hidden_op_with_a_large_context_is_left_out_of_new_contexts() -> None:
     one = Writer(1)
     one.replica.mask = lambda key, wall_ms: lambda writer: writer != LIAR
     lie = false_op(PUT, NAMED_LIMIT)

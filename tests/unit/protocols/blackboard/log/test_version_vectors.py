@@ -106,7 +106,7 @@ def test_a_vector_tells_of_so_many_spans_and_of_the_first() -> None:
     assert is_all_told({CHAIN: gappy(INTERVALS_LIMIT - 1)})
 
 
-def test_what_lengthens_a_span_has_room_where_no_further_one_has() -> None:
+def test_a_full_set_of_spans_still_takes_a_number_that_adjoins_one() -> None:
     spans = gappy(INTERVALS_LIMIT)
     assert spans.is_full
     assert spans.adjoins(4)
@@ -116,7 +116,7 @@ def test_what_lengthens_a_span_has_room_where_no_further_one_has() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [COUNT, 30], ids=["all live", "most superseded"])
-def test_what_came_in_more_pieces_than_a_vector_tells_of_is_joined_all_the_same(keys: int) -> None:
+def test_ops_that_arrive_with_more_gaps_than_a_vector_holds_still_converge(keys: int) -> None:
     boards = Boards(3)
     a, b, _ = boards.peers
     pushes = itertools.count()

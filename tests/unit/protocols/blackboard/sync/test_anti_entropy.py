@@ -52,7 +52,7 @@ class Hanging:
             self._boards.wait(1)
 
 
-def test_who_tells_for_ever_keeps_nobody_from_asking_others() -> None:
+def test_a_liar_with_endless_answers_keeps_nobody_from_asking_others() -> None:
     boards = Boards(3)
     one, late, liar = boards.peers
     boards.put(one, "a", 1)
@@ -67,7 +67,7 @@ def test_who_tells_for_ever_keeps_nobody_from_asking_others() -> None:
     assert boards.value(late, "b") == 1
 
 
-def test_who_begins_resets_and_never_ends_them_keeps_nobody_from_being_reset() -> None:
+def test_a_liar_that_never_ends_its_resets_keeps_nobody_from_being_reset() -> None:
     boards = Boards(3)
     one, late, liar = boards.peers
     boards.put(one, "a", 1)
@@ -92,7 +92,7 @@ def test_who_begins_resets_and_never_ends_them_keeps_nobody_from_being_reset() -
     assert boards.value(late, "a") is None
 
 
-def test_who_was_late_has_a_turn_again_after_a_while_or_an_answer() -> None:
+def test_a_peer_that_was_late_has_a_turn_again_after_a_while_or_an_answer() -> None:
     turns = Turns(SECOND_NS)
     turns.kept_waiting(b"a", 5 * SECOND_NS)
     assert turns.has(b"b", 5 * SECOND_NS)

@@ -83,7 +83,7 @@ def test_a_put_by_a_late_clock_after_a_delete_was_collected_shows_everywhere() -
     assert [boards.value(peer, "a") for peer in boards.peers] == ["new"] * 3
 
 
-def test_what_ended_is_collected_and_what_it_did_not_know_of_shows_everywhere() -> None:
+def test_an_expired_write_is_collected_and_a_concurrent_one_shows_everywhere() -> None:
     boards = Boards(3)
     one, two, _ = boards.peers
     boards.loses = lambda *_: True
@@ -126,7 +126,7 @@ def test_a_tombstone_stays_while_a_member_may_lack_it() -> None:
     assert len(list(boards.peers[0].board.replica.live())) == 1
 
 
-def test_who_left_while_a_peer_was_down_counts_in_no_majority_there() -> None:
+def test_a_member_that_left_while_a_peer_was_down_is_not_in_that_peers_majority() -> None:
     boards = Boards(4)
     one, two, three, four = boards.peers
     boards.put(one, "a", 1)
@@ -163,7 +163,9 @@ def test_who_restarts_with_an_earlier_clock_holds_no_tombstone_up() -> None:
 
 
 @pytest.mark.parametrize("disk", ["none", "journal", "snapshot"])
-def test_who_is_left_alone_before_the_others_stated_anything_collects_nothing(disk: str) -> None:
+def test_a_peer_that_is_alone_before_the_others_have_stated_anything_collects_nothing(
+    disk: str,
+) -> None:
     boards = Boards(3)
     one, two, three = boards.peers
     boards.loses = lambda sender, receiver, message: isinstance(
@@ -298,7 +300,7 @@ def test_more_than_one_reset_can_count_as_known_is_left_to_the_next(
 
 
 @pytest.mark.parametrize("gone", ["dead", "revoked"])
-def test_who_returns_to_what_is_left_of_its_mesh_is_reset_to_it(gone: str) -> None:
+def test_a_peer_that_returns_to_the_rest_of_its_mesh_is_reset_to_their_state(gone: str) -> None:
     boards = Boards(10)
     one, two, late, *others = boards.peers
     boards.put(one, "a", 1)
@@ -385,7 +387,7 @@ def test_a_floor_that_one_liar_states_resets_nobody() -> None:
     assert boards.value(two, "a") == 1
 
 
-def test_what_others_collect_by_is_on_the_disk_for_good_before_it_is_said(
+def test_a_frontier_is_synced_to_disk_before_it_is_announced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     synced: dict[bytes, bool] = {}

@@ -38,7 +38,7 @@ def test_the_median_of_all_clocks_counts() -> None:
     assert ahead(clock, now) == 0, "a second is no difference"
 
 
-def test_of_two_the_later_clock_counts_for_both() -> None:
+def test_the_later_of_two_clocks_counts_for_both_peers() -> None:
     late, early = SharedClock(), SharedClock()
     late.heard(b"early", 1_000_000, at(0))
     early.heard(b"late", 0 + CLOSE_MS, at(1_000))
@@ -46,7 +46,7 @@ def test_of_two_the_later_clock_counts_for_both() -> None:
     assert ahead(early, at(1_000)) == 0
 
 
-def test_of_two_that_are_days_apart_each_goes_by_its_own() -> None:
+def test_two_peers_whose_clocks_are_days_apart_each_use_their_own() -> None:
     clock, now = SharedClock(), at(10_000)
     clock.heard(b"a", 2**62, now)
     assert ahead(clock, now) == 0

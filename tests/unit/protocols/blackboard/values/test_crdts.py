@@ -360,7 +360,7 @@ def test_what_cannot_be_written_is_refused_and_nothing_has_changed(
     assert not a.image()
 
 
-def test_a_sum_that_is_none_reads_as_absent() -> None:
+def test_a_counter_with_an_invalid_sum_reads_as_absent() -> None:
     a = Writer(1)
     lie = Op(b"\x02" * 32, 1, 1, KEY, "counter", b"x", "put", encode("many"), (), 1)
     a.take([(lie, encode(lie))])

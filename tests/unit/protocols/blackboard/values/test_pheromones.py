@@ -25,7 +25,7 @@ def test_the_arithmetic_is_frozen() -> None:
 
 
 @given(AMOUNTS, TIMES, HALF_LIVES)
-def test_it_is_close_to_the_exact_curve_and_never_grows(
+def test_the_decay_is_close_to_the_exact_curve_and_never_grows(
     amount: int, elapsed: int, half_life: int
 ) -> None:
     left = left_of(amount, elapsed, half_life)

@@ -40,7 +40,9 @@ def test_both_branches_read_the_same_in_any_order(branches: list[Op]) -> None:
     assert readings == [readings[0]] * len(readings)
 
 
-def test_of_too_many_ops_in_a_cell_the_same_are_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_overfull_cell_sets_the_same_ops_aside_in_any_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(replica, "BESIDE_LIMIT", 2)
     forked = [branch(REGISTER, b"", encode(value)) for value in (1, 2)]
     later = branch(REGISTER, b"", encode(3), number=2)

@@ -53,7 +53,7 @@ def test_a_redriven_task_keeps_its_id_and_its_input_and_counts_its_attempts_anew
     assert [attempt.attempt for attempt in made["a"].view(task).history] == [1, 2, 3]
 
 
-def test_it_has_all_its_retries_again_and_may_die_again() -> None:
+def test_a_redriven_task_has_all_its_retries_again_and_may_die_again() -> None:
     made = mesh()
     task = dead(made)
     redrive(made, task)
@@ -90,7 +90,7 @@ def test_only_dead_letters_of_this_leader_are_redriven() -> None:
     )
 
 
-def test_where_nobody_hosts_the_skill_any_more_it_stays_a_dead_letter() -> None:
+def test_a_task_stays_a_dead_letter_if_nobody_hosts_its_skill_any_more() -> None:
     made = mesh()
     task = dead(made)
     made["a"].command(down(made["b"].id, "left"))

@@ -494,7 +494,7 @@ def test_too_large_an_answer_goes_nowhere() -> None:
     assert taken == ["TooLarge", "TooLarge"]
 
 
-def test_so_many_wishes_wait_and_no_more() -> None:
+def test_the_number_of_waiting_lookups_is_limited() -> None:
     made, _ = asked()
     made.drop = lambda sender, to, message: True
     for number in range(LOOKUPS_LIMIT):

@@ -54,7 +54,7 @@ def steps_read(monkeypatch):
 
 
 @pytest.mark.parametrize("woken_by", ["sleep", "cancel", "failover"])
-def test_it_is_loaded_in_portions_and_in_its_order(woken_by, steps_read, monkeypatch):
+def test_a_long_history_is_loaded_in_portions_and_in_order(woken_by, steps_read, monkeypatch):
     monkeypatch.setattr("protocols.tasks.rows.partition.Partition.check", lambda *_: None)
     made = mesh()
     flow = long_run(made)
@@ -85,7 +85,7 @@ def test_a_step_of_several_rows_is_loaded_and_deleted(monkeypatch):
     assert not [key for key in made.rows() if b"\0s" in key]
 
 
-def test_it_is_read_at_once_if_too_many_are_being_read(monkeypatch):
+def test_a_history_is_read_at_once_if_too_many_are_being_read(monkeypatch):
     monkeypatch.setattr(loading, "READERS_LIMIT", 0)
     made = mesh()
     flow = long_run(made)
@@ -127,7 +127,7 @@ def is_empty(made):
 
 
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_its_deletion_is_finished(fails_over):
+def test_the_deletion_of_a_half_deleted_history_is_finished(fails_over):
     made = mesh()
     half_deleted(made)
     if fails_over:

@@ -149,7 +149,7 @@ def test_a_claim_that_is_seen_twice_counts_once() -> None:
     [("b", 1, 1), ("b", 0, 0), ("b", 0, 2**50), ("z", 0, 1), ("a", 0, 1)],
     ids=["of another number", "of nothing", "of too much", "of a stranger", "without the skill"],
 )
-def test_a_claim_that_is_none_is_passed_over(who: str, number: int, places: int) -> None:
+def test_an_invalid_claim_is_ignored(who: str, number: int, places: int) -> None:
     made = mesh("b")
     made["b"].command(commands.Drain())
     made["a"].submit(BOARD)

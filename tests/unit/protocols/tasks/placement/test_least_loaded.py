@@ -141,7 +141,7 @@ def test_few_tasks_are_out_at_a_peer_and_the_rest_waits() -> None:
     assert len(out) == 2 * DIRECT_SLOTS
 
 
-def test_what_is_out_from_here_counts_where_nothing_was_said() -> None:
+def test_own_running_attempts_count_as_load_where_a_peer_has_reported_none() -> None:
     made = mesh("b", "c")
     for name in "bc":
         made[name].run = hanging

@@ -101,7 +101,7 @@ def test_submitters_take_turns_whoever_came_first() -> None:
     assert drained(queue) == expected
 
 
-def test_of_a_higher_and_a_lower_priority_the_lower_gets_one_in_so_many() -> None:
+def test_lower_priorities_get_a_turn_at_a_fixed_interval() -> None:
     queue = filled(
         *[task(f"high-{number}", priority=9) for number in range(100)],
         task("low", priority=-9),

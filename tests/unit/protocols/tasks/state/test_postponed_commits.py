@@ -31,7 +31,7 @@ def outbox():
     return outbox
 
 
-def test_it_leaves_when_its_time_is_up_and_is_acknowledged_once_committed(outbox):
+def test_a_postponed_commit_leaves_when_its_time_is_up_and_is_acknowledged_once_committed(outbox):
     assert outbox.due == POSTPONED_NS
     assert outbox.finish_input(POSTPONED_NS - 1) == ()
     assert outbox.finish_input(POSTPONED_NS) == (FIRST,)
@@ -39,17 +39,17 @@ def test_it_leaves_when_its_time_is_up_and_is_acknowledged_once_committed(outbox
     assert [each.message for each in outbox.finish_input(POSTPONED_NS)] == [SubmitAnswer(1, 3)]
 
 
-def test_it_leaves_before_the_next_commit(outbox):
+def test_a_postponed_commit_leaves_before_the_next_commit(outbox):
     outbox.commit(0, ())
     assert outbox.finish_input(1) == (FIRST, Emit(RowsChanged(0, 2, ())))
 
 
-def test_it_leaves_at_once_if_another_message_would_wait_for_it(outbox):
+def test_a_postponed_commit_leaves_at_once_if_another_message_would_wait_for_it(outbox):
     outbox.send(PEER, ResultsAck((1,)))
     assert outbox.finish_input(1) == (FIRST,)
 
 
-def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox):
+def test_a_postponed_commit_and_its_acknowledgement_are_dropped_when_the_leadership_ends(outbox):
     outbox.lose(0)
     assert outbox.due == NEVER
     assert outbox.finish_input(POSTPONED_NS) == ()

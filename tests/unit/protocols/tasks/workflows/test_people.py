@@ -57,7 +57,7 @@ def test_what_people_answer_is_the_result(made: Mesh) -> None:
 
 
 @in_both_stores
-def test_it_waits_through_restarts(made: Mesh) -> None:
+def test_a_question_task_waits_through_restarts(made: Mesh) -> None:
     task = put(made)
     for _ in range(2):
         made.crash("a")
@@ -80,7 +80,9 @@ def test_without_an_answer_in_time_it_fails(made: Mesh) -> None:
     assert (end.state, end.error_kind) == ("failed", "Unanswered")
 
 
-def test_it_may_be_cancelled_and_has_deadlines_and_keys_as_any_task(made: Mesh) -> None:
+def test_a_question_task_may_be_cancelled_and_has_deadlines_and_keys_like_any_task(
+    made: Mesh,
+) -> None:
     task = put(made, key="k")
     assert put(made, key="k") == task
     made["a"].request(commands.CancelTasks(9, task))

@@ -89,7 +89,7 @@ def test_a_race_that_is_won_by_another_task_stops_a_strict_run_for_good(where):
     assert bought == ["b", "a"]
 
 
-def test_it_is_a_warning_in_other_runs(monkeypatch):
+def test_a_left_over_task_is_only_a_warning_in_a_run_that_is_not_strict(monkeypatch):
     warnings = []
     monkeypatch.setattr(History, "warn", lambda _, warning: warnings.append(warning))
     assert running(bidding([])).finish(upper) == ["a", "MORE?"]
@@ -255,7 +255,7 @@ def test_the_cleanup_of_a_node_that_has_failed_need_not_be_repeated(how):
 
 
 @pytest.mark.parametrize("how", ["task", "before raising", "same task", "plain", "subgraph"])
-def test_nor_need_the_cleanup_of_a_try_of_a_retry_policy(how):
+def test_the_cleanup_of_a_retried_try_need_not_be_repeated(how):
     policy = RetryPolicy(initial_interval=0.001, jitter=False)
     builder = StateGraph(State).add_node("node", failing_once(how, ran := []), retry_policy=policy)
     graph = builder.add_edge(START, "node").compile(checkpointer=MeshSaver())

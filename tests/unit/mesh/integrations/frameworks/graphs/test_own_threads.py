@@ -49,7 +49,7 @@ def test_with_the_config_of_its_node_it_gets_its_answers(checkpointer):
 
 
 @pytest.mark.parametrize("checkpointer", [None, False])
-def test_one_that_starts_anew_each_time_is_refused(checkpointer):
+def test_an_asking_subgraph_that_starts_anew_each_time_is_refused(checkpointer):
     inner, threads = asking(checkpointer), itertools.count()
 
     def node(state, config):
@@ -104,7 +104,7 @@ def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones(monkeypa
 
 @pytest.mark.parametrize("checkpointer", [None, True])
 @pytest.mark.parametrize("is_concurrent", [False, True])
-def test_one_that_does_not_ask_may_have_a_new_thread_each_time(is_concurrent, checkpointer):
+def test_a_subgraph_that_does_not_ask_may_have_a_new_thread_each_time(is_concurrent, checkpointer):
     inner = beside(lambda _: {"said": ["reply"]}, checkpointer=checkpointer)
     later = beside(lambda _: {"said": ["later"]}, checkpointer=None)
 

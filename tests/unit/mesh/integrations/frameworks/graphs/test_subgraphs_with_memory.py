@@ -45,7 +45,7 @@ def test_calls_in_a_loop_come_to_the_same_wherever_the_run_is_lost(asks):
         assert value == {"said": ["hi REPLY", "hi REPLY hi REPLY"]}
 
 
-def test_it_may_be_a_node_itself():
+def test_a_subgraph_with_memory_may_be_a_node_itself():
     first, *others = twice(remembering(asks=False)).finish_from_each_step(upper)
     assert len(first["said"]) > 2
     assert all(value == first for value in others)

@@ -115,7 +115,9 @@ def client(tmp_path_factory):
 @pytest.mark.parametrize("is_streamed", [False, True])
 @pytest.mark.parametrize("api", CLIENTS)
 @pytest.mark.parametrize("skill", [plain, plain_async, blocking_the_loop, steps, async_steps])
-def test_it_is_billed_and_stopped_at_the_budget(client, skill, api, is_streamed):
+def test_a_providers_own_client_is_billed_and_stopped_at_the_budget(
+    client, skill, api, is_streamed
+):
     with ScriptedModel(lambda body: answer(api, body)) as server:
         limited = client.options(budget={"tokens": 3000})
         run = limited.submit(skill, api=api, url=server.url, is_streamed=is_streamed)

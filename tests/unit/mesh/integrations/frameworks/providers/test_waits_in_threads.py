@@ -55,7 +55,9 @@ def ending_a_chain(model):
         (chaining, "fallback"),
     ],
 )
-def test_it_pays_once_and_waits_unless_it_has_a_fallback(monkeypatch, ask, answer):
+def test_a_plain_node_pays_once_and_waits_for_its_provider_unless_it_has_a_fallback(
+    monkeypatch, ask, answer
+):
     monkeypatch.setattr(held_requests, "PAUSES", Backoff(first=0.001, most=0.001))
     monkeypatch.setattr(units, "BACKOFF", held_requests.PAUSES)
     model, paid = Recovering(messages=iter(["fine"]), failures=[1] * 5), []

@@ -160,7 +160,9 @@ def test_what_is_unpriced_uses_up_the_dollars_that_its_request_has_reserved(bill
     ("report", "billed", "counted"),
     [({}, 0.5, 0.5), ({"tokens": 1100}, 0, 0.5), ({"usd": 0.1}, 0.1, 0.1)],
 )
-def test_it_uses_up_a_handlers_reservation_unless_that_prices_it(bill, report, billed, counted):
+def test_unpriced_usage_uses_up_a_reservation_unless_the_handler_prices_it(
+    bill, report, billed, counted
+):
     async def ask(ctx, http):
         async with ctx.reserve(usd=0.5):
             await posting("chat/completions", model="home-made")(ctx, http)
