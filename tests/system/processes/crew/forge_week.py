@@ -7,16 +7,20 @@ import base64
 import contextlib
 import json
 import os
+import shlex
 import signal
 import socket
 import subprocess
 import sys
 import time
+import tomllib
 import urllib.request
 from collections import Counter
 from pathlib import Path
 
 from tests.support.crews.project import Project, until
+from tests.support.pages import blocks
+from tests.support.paths import ROOT
 
 LOGIN, ADDRESS, OUTAGE_S = "ann:only-for-this-test", "127.0.0.1:3000", 60
 API = f"http://{ADDRESS}/api/v1"
@@ -24,10 +28,6 @@ SHOP = "/repos/ann/shop"
 CALL = f"""api() {{ path=$1; shift
 curl -fsS -u {LOGIN} -H 'Content-Type: application/json' "{API}{SHOP}/$path" "$@"; }}
 """
-REFRESH = f"""{CALL}: > issues.json; page=1
-while found=$(api "issues?type=issues&labels=ready&limit=2&page=$page") || exit; do
-    printf %s "$found" >> issues.json; [ "$found" != "[]" ] || break; page=$((page + 1))
-done"""
 PUBLISH = f"""{CALL}pulls=$(api "pulls?state=open") || exit
 printf %s "$pulls" | jq -e 'any(.head.ref == env.MESH_BRANCH)' > /dev/null ||
 jq '{{title, head: env.MESH_BRANCH, base: "main", body: "Closes #\\(.item)"}}' | api pulls -d @-"""
@@ -62,20 +62,36 @@ LEVEL = Warn
 """
 
 
+def documented(text):
+    """Return the manual's line for a tracker, given a text that only this one has."""
+    found = [it.text for it in blocks(ROOT / "docs/reference/crew.md") if it.language == "toml"]
+    [line] = [tomllib.loads(it)["refresh"] for it in found if text in it]
+    return line
+
+
+def gitea_line(home, repository):
+    """Return that for Gitea, with a login in a home."""
+    (home / ".netrc").write_text(
+        "machine 127.0.0.1 login {} password {}\n".format(*LOGIN.split(":"))
+    )
+    line = documented("gitea").replace("https://gitea.example.org/api/v1", API)
+    return f"export HOME={shlex.quote(str(home))}\n{line.replace('OWNER/REPO', repository)}"
+
+
 class Forge:
-    def __init__(self, program, folder):
+    def __init__(self, program, folder, settings=""):
         folder.mkdir()
-        (folder / "app.ini").write_text(SETTINGS)
+        (folder / "app.ini").write_text(SETTINGS + settings)
         self._words = [program, "--work-path", str(folder), "--config", str(folder / "app.ini")]
         self._env = {"HOME": str(folder), "PATH": os.environ["PATH"], "USER": "root"}
         name, password = LOGIN.split(":")
         user = f"--username={name} --password={password} --email=ann@example.org"
         for words in ("migrate", f"admin user create {user} --must-change-password=false"):
-            subprocess.run([*self._words, *words.split()], env=self._env, check=True)
+            subprocess.run([*self._words, *words.split()], env=self._env, stdout=2, check=True)
         self.start()
 
     def start(self):
-        self.process = subprocess.Popen([*self._words, "web"], env=self._env)
+        self.process = subprocess.Popen([*self._words, "web"], env=self._env, stdout=2)
         self.patiently("GET", "/version")
 
     def stop(self):
@@ -131,8 +147,9 @@ class Forge:
 
 def week(forge, shop, person):
     coder = {"command": CODER, "result": "said", "cost": "usd", "reserve": 1, "slots": 3}
+    refresh = gitea_line(shop.home, "ann/shop")
     shop.configure(
-        {"ann": coder}, branch="origin/crew", separate=True, refresh=REFRESH, publish=PUBLISH,
+        {"ann": coder}, branch="origin/crew", separate=True, refresh=refresh, publish=PUBLISH,
         notify=NOTIFY,
     )  # fmt: skip
     words = ("run", "issues.json", "--watch", "--json")

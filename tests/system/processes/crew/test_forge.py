@@ -1,4 +1,4 @@
-"""A team's week against a real Gitea, which `forge_week` has."""
+"""The manual's lines for trackers, and a team's week against a real Gitea."""
 
 import os
 import shutil
@@ -8,8 +8,26 @@ from pathlib import Path
 
 import pytest
 
-APART = ("unshare", "-rnp", "--fork", "--kill-child", "--mount-proc")
+from tests.system.processes.commands.launching import APART, run_apart
+from tests.system.processes.crew import tracker_lines
+
 GITEA = os.environ.get("MESH_GITEA") or shutil.which("gitea")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tracker", ["gitea", "gh issue", "gh api", "glab api"])
+def test_the_manuals_line_lists_exactly_the_wanted_issues_or_fails(tracker, tmp_path, monkeypatch):
+    if GITEA:
+        monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(GITEA).parent}")
+
+    seen = run_apart(
+        tracker_lines, tracker, needs=[tracker.split()[0], "jq", "curl"], home=tmp_path
+    )
+
+    items = {"1": [], "2": [], "3": [], "4": ["1", "2", "3"], "7": []}
+    assert seen["all"] == [items, ["issue 6"], []]
+    assert seen["unknown"] == [{}, [], []]
+    assert set(seen["failing"]) == {None}
 
 
 @pytest.mark.slow
