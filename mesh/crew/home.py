@@ -32,7 +32,6 @@ class Memory(msgspec.Struct):
         crews: The crew of each backlog, the latest last.
         files: The file of each backlog, from the top of the checkout if it is in there.
         read: For each crew, a digest of each item as this host's file last had it.
-        shown: For each crew, the tree that `mesh crew show` has last shown of an item.
         rules: For each crew, a digest of each of its rules as this host's last run had it.
         bases: For each backlog and branch, the usual base when this host began that branch.
     """
@@ -43,7 +42,6 @@ class Memory(msgspec.Struct):
     crews: dict[str, str] = {}
     files: dict[str, str] = {}
     read: dict[str, dict[str, str]] = {}
-    shown: dict[str, dict[str, str]] = {}
     rules: dict[str, dict[str, str]] = {}
     bases: dict[str, str] = {}
 

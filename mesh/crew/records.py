@@ -171,10 +171,14 @@ class Order(msgspec.Struct, frozen=True):
         note: Further instructions for the agent, or "" if this is an acceptance.
         tree: The tree that is accepted, or "" if the item had no change.
         time: When it was given. That is later than for each order which its person could see.
-        question: The agent's words that the note answers.
+        question: The agent's words that the note answers, or that the acceptance passes over.
         redoes: The commit that does not count as the item's landing, because it is from before
             the crew began.
-        id: What the trailer `Mesh-Order` calls an instruction. Release 0.6 has given none.
+        id: What the trailer `Mesh-Order` calls it. Release 0.6 has given none, and 0.7 none to an
+            acceptance.
+        asked_by: The task of the attempt that has asked the `question`.
+        landing: The item's `Progress.landing` at that time.
+        seen: The `key` of each order that its person had seen, or None before release 0.8.
     """
 
     text_digest: str
@@ -185,6 +189,28 @@ class Order(msgspec.Struct, frozen=True):
     question: str = ""
     redoes: str = ""
     id: str = ""
+    asked_by: str = ""
+    landing: str = ""
+    seen: list[str] | None = None
+
+    @property
+    def key(self) -> str:
+        """Tells it from the item's other orders, even if it has no id."""
+        return self.id or digest(self.by, repr(self.time), self.note, self.tree)[:8]
+
+    def fits(self, progress: "Progress") -> bool:
+        """Return whether its person knew of what keeps the item waiting: a question or a revert."""
+        is_known = not progress.question or self.names_question(progress)
+        return is_known and self.names_landing(progress)
+
+    def names_landing(self, progress: "Progress") -> bool:
+        """Return whether its person knew of the item's latest landing, and of any revert of it."""
+        return self.seen is None or progress.landing in ("", self.landing)
+
+    def names_question(self, progress: "Progress") -> bool:
+        """Return whether it was given for an item's open question, and not for an earlier one."""
+        asked = progress.question, progress.asked_by
+        return self.seen is None or (self.question, self.asked_by) == asked
 
 
 class Snapshot(msgspec.Struct, frozen=True):
@@ -372,6 +398,10 @@ class Progress(msgspec.Struct):
             changes to them wait for it.
         merging: The base's commit that all this refers to, if it is the item `BASE`.
         is_base_sound: Whether that commit has passed the tests alone.
+        given: The ids of the instructions that `revision` includes.
+        carried_out: The ids of the instructions with which an attempt has ended well.
+        earlier_commits: The commits as which it had landed before its present change, if the
+            branch still has one. The oldest is first.
     """
 
     id: str
@@ -423,11 +453,28 @@ class Progress(msgspec.Struct):
     contested: list[str] = []
     merging: str = ""
     is_base_sound: bool = False
+    given: list[str] = []
+    carried_out: list[str] = []
+    earlier_commits: list[str] = []
 
     @property
     def tree(self) -> str:
         """The tree of its change, or "" if it has none."""
         return "" if self.change is None else self.change.tree
+
+    @property
+    def asked_by(self) -> str:
+        """The task of the attempt whose question is open, or ""."""
+        return self.last_task if self.question else ""
+
+    @property
+    def landing(self) -> str:
+        """The commit as which it has landed and the latest revert, or "" if it has not landed."""
+        return self.commit and f"{self.commit} {self.reverted}".strip()
+
+    def lacks(self, order: Order) -> bool:
+        """Return whether an order is an instruction that no attempt is known to have finished."""
+        return bool(order.note) and order.seen is not None and order.id not in self.carried_out
 
     @property
     def version(self) -> tuple[int, float]:

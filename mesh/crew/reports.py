@@ -15,7 +15,7 @@ from mesh import BlobRef, Client, MeshError
 from mesh.crew.board import HOSTS, ITEMS, ORDERS, SHARES, CrewBoard
 from mesh.crew.errors import CrewError
 from mesh.crew.landing.presence import keeper
-from mesh.crew.orders import against_accepting
+from mesh.crew.orders import against_accepting, reason_not_to_accept
 from mesh.crew.records import (
     HEADERS,
     Event,
@@ -28,6 +28,7 @@ from mesh.crew.records import (
     Share,
     Stage,
 )
+from mesh.crew.stages import counting
 from mesh.external_programs.changes import listed
 from mesh.external_programs.transcripts import transcript_of
 
@@ -104,6 +105,10 @@ class Details(msgspec.Struct, frozen=True):
         certificate: The certificate of its vote in base64, which `mesh verify` takes decoded.
         history: What has happened to it, including what people have decided.
         against_accepting: If it waits for a person, why an acceptance may not help, or "".
+        can_accept: Whether an acceptance would be taken.
+        not_carried_out: The positions in `instructions`, from 0, of those that no attempt has
+            finished. If the item has landed, an acceptance has waived them.
+        earlier_commits: The commits as which it had landed before, which `diff` does not include.
     """
 
     text: str
@@ -119,6 +124,9 @@ class Details(msgspec.Struct, frozen=True):
     history: list[Event]
     task: str | None
     against_accepting: str = ""
+    can_accept: bool = False
+    not_carried_out: list[int] = []
+    earlier_commits: list[str] = []
 
 
 class AgentBill(msgspec.Struct, frozen=True):
@@ -188,8 +196,7 @@ def _answered(row: Row, progress: Progress | None, orders: Sequence[Order]) -> R
         or len(orders) <= progress.orders
     ):
         return row
-    latest = max(reversed(orders), key=lambda order: order.time)
-    return msgspec.structs.replace(row, answer=_decided(latest))
+    return msgspec.structs.replace(row, answer=_decided(counting(orders)[-1]))
 
 
 def _activities_or_stop(board: CrewBoard, items: Iterable[str]) -> dict[str, Activity]:
@@ -250,7 +257,8 @@ def _tested(progress: Progress) -> Literal["passed", "failed", "not run"] | None
 
 
 def _history(progress: Progress, orders: Sequence[Order]) -> list[Event]:
-    decided = [Event(order.time, _decided(order)) for order in orders]
+    counted, void = counting(orders), ", which does not count, because it had missed an instruction"
+    decided = [Event(it.time, _decided(it) + void * (it not in counted)) for it in orders]
     return sorted([*progress.history, *decided], key=lambda event: event.time)
 
 
@@ -319,19 +327,32 @@ def read_details(board: CrewBoard, id: str) -> tuple[Row, Details]:
     is_working = activity is not None and activity.job == "code"
     task = activity.task if activity is not None and is_working else progress.last_task
     certificate = _blob(client, progress.certificate)
-    notes = [it.note for it in sorted(orders, key=lambda it: it.time) if it.note]
+    notes, is_waiting = [it for it in counting(orders) if it.note], progress.stage == "needs-person"
     old_tests = progress.checked.evidence if progress.checked else ""
     details = Details(
-        item.text, item.after, notes,
+        item.text, item.after, [it.note for it in notes],
         change.summary if change else "", progress.tree or None,
         _text(client, change.snapshot.patch if change else None).partition("\n\n")[2],
         "\n\n".join(filter(None, [old_tests, _text(client, tested.output if tested else None)])),
         [Said(it.reviewer, it.is_approved, it.text) for it in progress.reviews],
         base64.b64encode(certificate).decode() if certificate else None,
         _transcript(client, task), _history(progress, orders), task or None,
-        against_accepting(progress) if progress.stage == "needs-person" else "",
+        against_accepting(progress, orders) if is_waiting else "",
+        not reason_not_to_accept(progress),
+        [number for number, it in enumerate(notes) if progress.lacks(it)],
+        [it for it in progress.earlier_commits if it != progress.commit],
     )  # fmt: skip
     return _answered(_row(item, progress, awaited, activity), progress, orders), details
+
+
+def headed_instructions(row: Row, details: Details) -> list[tuple[str, str]]:
+    """Return each instruction after a heading that says if no agent has carried it out."""
+    is_over = row.stage == "landed" and not row.answer
+    undone = ", which were not carried out" if is_over else ", not carried out yet"
+    return [
+        ("Further instructions" + undone * (number in details.not_carried_out), note)
+        for number, note in enumerate(details.instructions)
+    ]
 
 
 def item_report(board: CrewBoard, id: str) -> dict[str, Any]:

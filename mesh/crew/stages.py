@@ -17,13 +17,17 @@ of these takes effect by itself. The other functions record what an action has c
 Invariants:
     crew-done: unless a person accepts it, a change lands only after an attempt that has ended well,
         and that was given the item's present text and instructions.
-    crew-latest-order: an acceptance lapses with the next instruction.
+    crew-latest-order: an acceptance holds only while its person has seen every instruction.
+    crew-own-question: an agent's question stays open until an order names that very question, or
+        the item's text is edited.
+    crew-carried-out: a commit names only the instructions with which an attempt has ended well.
     crew-unseen-code: a change from a machine that is not trusted is neither tested, reviewed nor
         continued elsewhere, until a person has accepted its tree.
     crew-waiver: an acceptance applies to one tree, and never replaces a test.
     crew-rounds: an item gets no further attempt after `rounds` setbacks, until a person revises it.
 """
 
+import dataclasses
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -70,6 +74,10 @@ UNLISTED = (
     "it may be closed, or may have fallen off the tracker's first page: list all issues, and the "
     "closed ones too if it is one"
 )
+NEEDLESS = (
+    "If the item needs no change, tick it, close its issue or remove it from the backlog, which "
+    "also frees the items that come after it"
+)
 REVISED = "The task has been revised since this change was made. Bring the change in line with it."
 LANDED = (
     "This task has been done before, and the files have that work. Only the further instructions "
@@ -115,7 +123,7 @@ class Facts:
         renamed: The id and the commit under which its text has landed, if that id is gone.
         agents: The agents that can work now.
         reverted: Its latest commit and the one that has reverted that, if there is one.
-        served: The ids of the instructions that its commits name.
+        served: The ids of the orders that its commits name.
     """
 
     item: Item
@@ -128,8 +136,8 @@ class Facts:
 
     @property
     def in_order(self) -> list[Order]:
-        """The orders, the latest last. Their log may put a concurrent one anywhere."""
-        return sorted(self.orders, key=lambda order: order.time)
+        """The orders that count, the latest last."""
+        return counting(self.orders)
 
     @property
     def landed(self) -> dict[str, str]:
@@ -148,13 +156,18 @@ class Facts:
 
     @property
     def instructions(self) -> list[Order]:
-        """The orders that have a note, apart from those that have landed."""
+        """The orders that have a note, apart from those that have landed or were waived."""
         landed, notes = self.landed, [it for it in self.in_order if it.note]
         if self.item.merge is not None:
             return [it for it in notes if it.text_digest == self.item.text_digest]
         served = self.served if landed else ()
+        final = [it for it in self.orders if it.id in served and not it.note]
+        waived = {key for it in final for key in it.seen or ()}
         return [
-            it for it in notes if (it.id not in served if it.id else it.text_digest not in landed)
+            it
+            for it in notes
+            if it.key not in waived
+            and (it.id not in served if it.id else it.text_digest not in landed)
         ]
 
     @property
@@ -171,14 +184,47 @@ class Facts:
         return digest(self.item.text_digest, "" if self.item.text else self.item.title, *notes)
 
     def accepts(self, tree: str) -> bool:
-        """Return whether a person has accepted a tree, and has given no instruction since."""
+        """Return whether a person has accepted a tree, and had seen every instruction."""
+        return bool(self.acceptances(tree))
+
+    def acceptances(self, tree: str) -> list[Order]:
+        """Return the acceptances that let a tree land. Only a merge can land without a change."""
+        is_landable = bool(tree or self.item.merge)
+        return [it for it in self._standing(tree) if is_landable or it.seen is None]
+
+    def settles(self, progress: Progress) -> bool:
+        """Return whether a person has accepted that its earlier commits leave nothing to do.
+
+        An acceptance from release 0.7 asks for an empty commit instead.
+        """
+        if progress.tree or self.item.merge or not self.landed:
+            return False
+        return any(it.seen is not None and it.fits(progress) for it in self._standing(""))
+
+    def _standing(self, tree: str) -> list[Order]:
         latest = takewhile(lambda order: not order.note, reversed(self.in_order))
-        return any((it.text_digest, it.tree) == (self.item.text_digest, tree) for it in latest)
+        return [it for it in latest if (it.text_digest, it.tree) == (self.item.text_digest, tree)]
+
+    def named_by_commit(self, progress: Progress) -> list[str]:
+        """Return the ids of the orders that a commit of the item's change would carry out.
+
+        An acceptance stands in for the instructions that it waives, so that they count as closed.
+        """
+        instructions = [it for it in self.instructions if it.id]
+        waiving = [it.id for it in self.acceptances(progress.tree) if it.id]
+        if not (waiving and any(map(progress.lacks, instructions))):
+            return [it.id for it in instructions]
+        return [*(it.id for it in instructions if not progress.lacks(it)), waiving[-1]]
 
     def outdates(self, revision: str) -> bool:
         """Return whether what was begun for a revision is of no use now."""
         is_gone = self.item.is_removed or self.item.is_unlisted
         return bool(self.commit) or is_gone or self.revision != revision
+
+    def withdraws(self, progress: Progress) -> bool:
+        """Return whether a queued change is outdated, or adds to a commit that is now reverted."""
+        is_reverted = self.reverted is not None and self.reverted[1] != progress.reverted
+        return is_reverted or self.outdates(progress.revision)
 
 
 class Decision(NamedTuple):
@@ -210,6 +256,22 @@ class Work(NamedTuple):
     warnings: Sequence[str] = ()
     marked: Sequence[str] = ()
     leaks: Sequence[str] = ()
+
+
+def counting(orders: Iterable[Order]) -> list[Order]:
+    """Return the orders by time, without acceptances that have missed an earlier instruction.
+
+    Two people can give orders at two peers at once, and the log may put those anywhere.
+    """
+    kept: list[Order] = []
+    instructions: set[str] = set()
+    for order in sorted(orders, key=lambda it: it.time):
+        if order.note:
+            instructions.add(order.key)
+        elif order.seen is not None and not instructions.issubset(order.seen):
+            continue
+        kept.append(order)
+    return kept
 
 
 def machine_of(agent: str) -> str:
@@ -246,9 +308,16 @@ def decide(progress: Progress, facts: Facts, rules: Rules) -> Decision:
     if facts.reverted is not None and facts.reverted[1] != progress.reverted:
         progress.commit, progress.reverted = facts.reverted
     _take_revision(progress, facts)
+    progress.given = [it.id for it in facts.instructions if it.id]
+    commits = [*progress.earlier_commits, *reversed(facts.landed.values())]
+    progress.earlier_commits = [*dict.fromkeys(commits)] if facts.landed else []
     if (merge := facts.item.merge) is not None:
         _take_merge(progress, facts, merge)
     _take_orders(progress, facts)
+    if facts.settles(progress):
+        progress.question, progress.commit = "", ""
+        clear_obstacle(progress)
+        return Decision("rest", "landed", "its earlier commits leave nothing to do")
     if decision := _after_other_landing(progress, facts):
         return decision
     if progress.obstacle:
@@ -310,16 +379,26 @@ def _take_revision(progress: Progress, facts: Facts) -> None:
     if facts.landed and progress.commit:
         progress.change, progress.commit = None, ""  # That change is on the branch.
     earlier = progress.evidence.removeprefix(REVISED).strip() if progress.change else ""
-    if progress.question and all(it.question != progress.question for it in facts.orders):
-        earlier = f"{earlier}\n\nAn earlier attempt has stopped with: {progress.question}".strip()
+    if (question := progress.question) and not _stays_open(progress, facts):
+        progress.question = ""
+        if all(it.question != question for it in facts.instructions):
+            earlier = f"{earlier}\n\nAn earlier attempt has stopped with: {question}".strip()
     progress.evidence = f"{REVISED * bool(progress.change)}\n\n{earlier}".strip()
     progress.revision, progress.needs_work = facts.revision, True
     progress.setbacks, progress.idle, progress.dropped = [], [], []
     progress.conflicts, progress.failures, progress.contested = 0, 0, []
-    progress.question, progress.is_reminded = "", False
+    progress.is_reminded = False
     go_on(progress)
     _forget_judgements(progress)
     clear_obstacle(progress)
+
+
+def _stays_open(progress: Progress, facts: Facts) -> bool:
+    """Return whether the news is only an instruction whose person had not seen the question."""
+    news = [it for it in facts.instructions if it.id and it.id not in progress.given]
+    before = dataclasses.replace(facts, orders=[it for it in facts.orders if it not in news])
+    is_answered = any(it.names_question(progress) for it in news)
+    return before.revision == progress.revision and not is_answered
 
 
 def _take_merge(progress: Progress, facts: Facts, merge: Merging) -> None:
@@ -334,7 +413,8 @@ def _take_merge(progress: Progress, facts: Facts, merge: Merging) -> None:
 
 def _before_an_agent(progress: Progress, facts: Facts, merge: Merging) -> Decision | None:
     """Return the next action for a merge, unless it goes an item's usual way from here."""
-    if merge.is_rewritten and all(it.text_digest != facts.item.text_digest for it in facts.orders):
+    text = facts.item.text_digest
+    if merge.is_rewritten and all(it.text_digest != text for it in facts.in_order):
         return _person(
             f"{merge.base} was rewritten, and no longer has {merge.since[:10]}. A merge would keep "
             "what it has dropped. Rebase the crew's branch onto it, or accept the merge"
@@ -348,15 +428,19 @@ def _before_an_agent(progress: Progress, facts: Facts, merge: Merging) -> Decisi
 
 def _take_orders(progress: Progress, facts: Facts) -> None:
     """Act on the latest order once. Orders are only ever added, so their number shows news."""
-    is_accepted = facts.accepts(progress.tree)
-    progress.accepted = progress.tree if is_accepted else None
+    acceptances = facts.acceptances(progress.tree)
+    progress.accepted = progress.tree if acceptances else None
     if len(facts.orders) <= progress.orders:
         return
     progress.orders, latest = len(facts.orders), facts.in_order[-1]
-    if is_accepted:
+    if any(it.fits(progress) for it in acceptances):
         progress.needs_work, progress.question, progress.commit = False, "", ""
         clear_obstacle(progress)
-    elif latest.note and latest.text_digest == facts.item.text_digest:
+    elif (
+        latest.note
+        and latest.text_digest == facts.item.text_digest
+        and latest.names_landing(progress)
+    ):
         progress.commit = ""
 
 
@@ -367,7 +451,8 @@ def _after_other_landing(progress: Progress, facts: Facts) -> Decision | None:
             f"it had landed as {progress.commit[:10]}, which {progress.reverted[:10]} has "
             "reverted. If it is not wanted, remove the item from the backlog"
         )
-    if not progress.commit and any(it.text_digest == facts.item.text_digest for it in facts.orders):
+    text = facts.item.text_digest
+    if not progress.commit and any(it.text_digest == text for it in facts.in_order):
         return None
     if facts.landed and facts.item.text_digest not in facts.landed:
         commit = next(iter(facts.landed.values()))
@@ -536,6 +621,8 @@ def worked(progress: Progress, work: Work) -> bool:
     """Record an attempt, and keep its work however it has ended. Return whether it is to blame."""
     go_on(progress)
     agent, ending, earlier = work.agent, work.report.ending, progress.report
+    if progress.change is None:  # The change that had carried them out may have been given up.
+        progress.carried_out = [it for it in progress.carried_out if it not in progress.given]
     was_interrupted = earlier is not None and earlier.ending in _INTERRUPTED
     is_idle = ending == "exited" and not (work.has_edited or was_interrupted)
     progress.dropped = list(dict.fromkeys([*progress.dropped, *work.report.dropped]))
@@ -586,6 +673,7 @@ def _finished(progress: Progress, work: Work) -> bool:
         set_back(progress, work.agent, f"conflict markers are left in {files}", evidence)
     else:
         progress.needs_work, progress.evidence = False, ""
+        progress.carried_out = [*dict.fromkeys([*progress.carried_out, *progress.given])]
     return progress.needs_work
 
 

@@ -3,13 +3,13 @@
 import shlex
 import time
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlencode
 
 import msgspec
 
 from mesh.client import Client
-from mesh.crew import reports
+from mesh.crew import orders, reports
 from mesh.crew.board import CrewBoard
 from mesh.crew.errors import CrewError
 from mesh.crew.records import Header, Names
@@ -39,7 +39,8 @@ class Inspection(NamedTuple):
     """One item. Of its diff, only the excerpt is kept.
 
     Attributes:
-        records: What the blackboard had of it before the rest was read.
+        records: What the blackboard had of it before the rest was read. An order names these, so
+            it never claims to have seen more than the page has shown.
         due: When it has to be read again even if its records stay the same.
     """
 
@@ -47,7 +48,7 @@ class Inspection(NamedTuple):
     row: Row
     details: Details
     diff: DiffExcerpt
-    records: Any
+    records: orders.Records
     due: float
 
 
@@ -88,7 +89,7 @@ def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Ins
     """
     header = known.header if known else _header_of(reports.headers(client), crew)
     board, begun = CrewBoard(client, Names(header.crew)), time.monotonic()
-    records = board.item(id), board.progress(id), board.orders(id)
+    records = orders.read(board, id)
     if known is not None and known.records == records and begun < known.due:
         return known
     row, details = reports.read_details(board, id)

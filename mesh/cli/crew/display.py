@@ -16,7 +16,7 @@ from rich.text import Text
 
 from mesh.cli.terminal.output import line_of, plain, print_json, print_table, say
 from mesh.crew.records import BASE, Header
-from mesh.crew.reports import ACTIVE, UNASSIGNED, Bill, Details, Row
+from mesh.crew.reports import ACTIVE, UNASSIGNED, Bill, Details, Row, headed_instructions
 from mesh.definitions.quantities import amounts_text, usd_text
 from mesh.external_programs.changes import listed
 
@@ -212,11 +212,12 @@ def print_skipped(skipped: Sequence["Skipped"]) -> None:
         print(f"  and {len(skipped) - LISTED_LIMIT:,} more, which --dry-run lists")
 
 
-def print_choices(item: str) -> None:
+def print_choices(item: str, *, can_accept: bool = True) -> None:
     """Print the commands with which a person answers an item."""
     name = shlex.quote(item)
     print(f'  mesh crew revise {name} "what to do"    # to have an agent try again')
-    print(f"  mesh crew revise {name} --accept        # to land it as it is, if its tests pass")
+    if can_accept:
+        print(f"  mesh crew revise {name} --accept        # to land it as it is, if its tests pass")
 
 
 def _indented(texts: Sequence[str], width: int) -> list[str]:
@@ -247,20 +248,21 @@ def print_details(row: Row, details: Details) -> None:
         f"{it.reviewer} {'approved' if it.approved else 'rejected'} it:\n{it.text}"
         for it in details.reviews
     )
+    earlier = ", ".join(it[:10] for it in details.earlier_commits)
     sections = {
-        "Text": details.text,
-        "Further instructions": "\n\n".join(details.instructions),
         "History": "\n".join(history),
         f"Transcript (mesh logs --task {details.task})": "\n".join(details.transcript),
         "The agent's summary": details.summary,
         "Tests": details.tests or "This change has not been tested." * (row.tested == "not run"),
         "Reviews": "\n\n".join(reviews),
         "Warnings": "\n".join(row.warnings),
+        "Earlier commits, whose work is not shown here": earlier,
         f"Change (tree {(details.tree or '')[:10]})": details.diff,
     }
     print(line_of(row.title))
     print(_line(msgspec.structs.replace(row, note="", place=None)))
     print(plain(row.placed_note), end="\n" * bool(row.note))
-    for heading, text in sections.items():
+    task = [("Text", details.text), *headed_instructions(row, details)]
+    for heading, text in [*task, *sections.items()]:
         if text.strip():
             print(f"\n== {heading}\n{plain(text.rstrip())}")

@@ -1,6 +1,8 @@
 """The commands `mesh crew show` and `mesh crew revise`."""
 
 import getpass
+import shlex
+import time
 from typing import Annotated
 
 import typer
@@ -36,15 +38,20 @@ def show(
 
         With an ITEM, it prints that item's keys, and also `text`, `after`, `instructions`,
         `summary`, `tree`, `diff`, `tests`, `reviews`, `transcript`, `history`, `task`,
-        `against_accepting` (why that may not help) and `certificate`. That is the vote's in base64,
-        which `mesh verify` takes once it is decoded.
+        `can_accept`, `against_accepting` (why that may not help), `not_carried_out` (the positions
+        of the instructions that no attempt has finished), `earlier_commits` (which the diff does
+        not include) and `certificate`. That is the vote's in base64, which `mesh verify` takes once
+        it is decoded.
     """
     import msgspec
 
     from mesh.cli.crew import display
     from mesh.cli.crew.machine import explained, opened_crews
+    from mesh.cli.crew.shown import Shown
+    from mesh.crew import orders
     from mesh.crew.errors import CrewError
     from mesh.crew.reports import crew_report, read_bill, read_details, read_rows
+    from mesh.crew.stages import NEEDLESS
 
     with explained(), opened_crews(folder) as crews:
         board, id = crews.find(item)
@@ -58,18 +65,19 @@ def show(
             else:
                 display.print_rows(header, rows, bill)
             return
+        records = orders.read(board, id)  # What changes after this counts as not seen.
         row, details = read_details(board, id)
-        if crews.home is not None and row.stage == "needs-person":
-            with crews.home.changing() as memory:
-                memory.shown.setdefault(board.names.crew, {})[id] = details.tree or ""
+        Shown(board.names, id).remember(records.seen)
         if as_json:
             print_json(msgspec.to_builtins(row) | msgspec.to_builtins(details))
             return
         display.print_details(row, details)
         if row.stage == "needs-person" and not row.answer:
             print("\nNext:")
-            display.print_choices(item)
-            if details.against_accepting:
+            display.print_choices(item, can_accept=details.can_accept)
+            if not details.can_accept:
+                print(f"{NEEDLESS}.")
+            elif details.against_accepting:
                 print(f"Accepting may not help: {details.against_accepting}.")
 
 
@@ -97,28 +105,44 @@ def revise(
     once, and otherwise the next one does.
 
     Notes:
-        An accepted item without a change lands as an empty commit.
+        An order is refused if the item's text, question, change or orders are no longer those that
+        `mesh crew show ITEM` has printed for you. Without such a look since your last order, it is
+        refused if somebody else has given an order that you have not been shown.
+
+        An item without a change cannot be accepted. If it has landed before, `--accept` records
+        that nothing is left to do, and makes no commit.
 
         --json prints `{"item", "accepted", "tree"}`.
     """
     from mesh.cli.crew.machine import explained, opened_crews
+    from mesh.cli.crew.shown import Shown
     from mesh.crew import orders
+    from mesh.crew.errors import CrewError
 
     if accepts == (text is not None):
         fail("give either the TEXT of your instructions, or --accept", USAGE)
     with explained(), opened_crews(folder) as crews:
-        (board, id), tree = crews.find(item), ""
-        if text is not None:
-            orders.revise(board, id, text, getpass.getuser())
-        else:
-            shown = crews.home.read().shown.get(board.names.crew, {}) if crews.home else {}
-            doubt = orders.against_accepting(board.progress(id))
-            tree = orders.accept(board, id, shown.get(id), getpass.getuser())
-            if doubt:
-                say(f"warning: this may not help: {doubt}")
+        (board, id), by = crews.find(item), getpass.getuser()
+        records, shown = orders.read(board, id), Shown(board.names, id)
+        seen = shown.seen_by(by, records)
+        try:
+            if text is None:
+                order = orders.accept(records, seen, by, time.time())
+            else:
+                order = orders.revise(records, seen, text, by, time.time())
+        except orders.Outdated as error:
+            advice = f"Read it with `mesh crew show {shlex.quote(item)}`, and then try again"
+            kept = f". Your text was:\n{text}" if text else ""
+            raise CrewError(f"{error}. {advice}{kept}") from None
+        board.order(id, order)
+        shown.remember_order(order)
+    if accepts and (doubt := orders.against_accepting(records.progress, records.orders)):
+        say(f"warning: this may not help: {doubt}")
     if as_json:
-        print_json({"item": id, "accepted": accepts, "tree": tree or None})
-    else:
-        what = f"the tree {tree[:10]} of {id}" if tree else f"{id}, without a change,"
-        done = f"{what} is accepted" if accepts else f"{id} is revised"
-        print_line(f"{done}: it goes on in a `mesh crew run` that is going, or in the next one")
+        print_json({"item": id, "accepted": accepts, "tree": order.tree or None})
+        return
+    what = f"the tree {order.tree[:10]} of {id}" if order.tree else f"{id}, without a change,"
+    done = f"{what} is accepted" if accepts else f"{id} is revised"
+    print_line(f"{done}: it goes on in a `mesh crew run` that is going, or in the next one")
+    if order.note and order.question:
+        say(f"Your text answers this question: {order.question}")

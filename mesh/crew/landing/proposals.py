@@ -16,16 +16,18 @@ from mesh.crew.host import Host
 from mesh.crew.landing import certificates
 from mesh.crew.landing.queue import Build, Built, Conflict, Land
 from mesh.crew.records import Change, Item, Merging, Progress, Question, Queued, Report, Verdict
-from mesh.crew.stages import Facts, distrust
+from mesh.crew.stages import NEEDLESS, Facts, distrust
 from mesh.external_programs.changes import listed
+
+ALREADY_THERE = f"the branch already has all of its change, so there is nothing to land. {NEEDLESS}"
 
 
 class Proposal(NamedTuple):
     """An item's request to the queue.
 
     Attributes:
-        change: None for an accepted item without a change, whose `base` and `tree` are "". Also
-            None for git's own merge, whose `base` is then the commit that it merges.
+        change: None for git's own merge, whose `base` is then the commit that it merges. Also None
+            if release 0.7 has accepted an item without a change, whose `base` and `tree` are "".
         paths: The paths that the change touches.
     """
 
@@ -71,8 +73,8 @@ class Proposer:
         return Proposal(item, progress, queued, progress.change, base, tree, paths)
 
     def is_outdated(self, proposal: Proposal) -> bool:
-        """Return whether its item has landed, or has been revised or removed."""
-        return self._host.read_facts(proposal.item.id).outdates(proposal.progress.revision)
+        """Return whether its item has landed, or has been revised, reverted or removed."""
+        return self._host.read_facts(proposal.item.id).withdraws(proposal.progress)
 
     def tip(self, item: Item) -> tuple[str, tuple[str, ...]]:
         """Return the commit on which an item would land now, and the tips of which that is made."""
@@ -87,7 +89,7 @@ class Proposer:
         """Put a change on a commit, or return the verdict with which it has to leave."""
         repository, facts = self._repository, self._host.read_facts(proposal.item.id)
         base, tree, parent = proposal.base, proposal.tree, build.parent
-        if facts.outdates(proposal.progress.revision):
+        if facts.withdraws(proposal.progress):
             return Verdict("outdated")
         if (merge := facts.item.merge) is not None and proposal.change is None:
             return self._own_merge(proposal, facts, merge, build)
@@ -107,6 +109,11 @@ class Proposer:
                 paths = dict.fromkeys([*on_tip.conflicts, *merged.conflicts])
                 return Conflict([*paths], bool(on_tip.conflicts))
             tree = merged.tree
+            if not merge and facts.accepts(proposal.tree) and self._has_tree(parent, tree):
+                on_tip = repository.merge(base, proposal.tree, build.tip)
+                if self._has_tree(build.tip, on_tip.tree):
+                    return Verdict("obstacle", ALREADY_THERE)
+                return Conflict([*proposal.paths], False)  # A change ahead of it does the same.
             judged = (proposal.base, proposal.tree) if merge else (parent, tree)
             if refusal := self._refusal(proposal, facts, *judged):
                 return refusal
@@ -130,6 +137,9 @@ class Proposer:
         has_landed = tip == land.parent and self._branch.move(id, bases, land.commit)
         return Verdict("landed") if has_landed else None
 
+    def _has_tree(self, commit: str, tree: str) -> bool:
+        return self._repository.resolve(commit, "tree") == tree
+
     def _own_merge(
         self, proposal: Proposal, facts: Facts, merge: Merging, build: Build
     ) -> Built | Conflict:
@@ -152,7 +162,7 @@ class Proposer:
         return Built(repository.commit(merged.tree, [parent, commit], text))
 
     def _message(self, facts: Facts, proposal: Proposal) -> str:
-        item, orders = facts.item, [it.id for it in facts.instructions if it.id]
+        item, orders = facts.item, facts.named_by_commit(proposal.progress)
         settings, report = self._host.settings, proposal.progress.report or Report("exited")
         trailers = [self._repository.sign_off()] if settings.sign_off else []
         if (change := proposal.change) is None:

@@ -141,13 +141,18 @@ def verdict_in(answer: str) -> bool | None:
 
 def _task(item: Item, notes: Sequence[Order]) -> str:
     said = [
-        f"An agent has stopped with: {it.question}\nThe team's answer: {it.note}"
+        f"An agent has stopped with: {it.question}\nThe team's answer:{_after_colon(it.note)}"
         if it.question
         else it.note
         for it in notes
     ]
     added = _section("Further instructions from the team", "\n\n".join(said))
     return _joined(f"# {item.title}", item.text, _section("Context", item.context), added)
+
+
+def _after_colon(text: str) -> str:
+    """Put a block on lines of its own, so that its first line keeps its indentation."""
+    return f"\n\n{text}" if "\n" in text or text[:1].isspace() else f" {text}"
 
 
 def _section(heading: str, text: str) -> str:

@@ -45,7 +45,7 @@ def stage_name(stage: str) -> str:
     return "needs you" if stage == "needs-person" else stage
 
 
-_OPENINGS = ("it ", "its ", "no ", "the ", "accepted ", "revised ", "place ")
+_OPENINGS = ("it ", "its ", "no ", "nothing ", "the ", "accepted ", "revised ", "place ")
 
 
 def sentence(note: str) -> str:

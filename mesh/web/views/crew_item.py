@@ -1,18 +1,26 @@
 """One item of a crew, which a person can accept or revise.
 
-The buttons belong to one tree, and are replaced in the same update as its diff. So a click names
-the tree that the browser was showing, or else comes from a button that is gone and does nothing.
+The buttons belong to one state of the item, and are replaced in the same update as its question,
+its diff and its instructions. So a click names what the browser was showing, or else comes from a
+button that is gone and does nothing.
 """
 
 import base64
 import getpass
+import time
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from msgspec import UNSET
+
+from mesh.client import Client
 from mesh.crew import orders
 from mesh.crew.board import ORDERS, CrewBoard
 from mesh.crew.errors import CrewError
-from mesh.crew.records import BASE, Names
+from mesh.crew.records import BASE, Names, Order
+from mesh.crew.reports import headed_instructions
+from mesh.crew.stages import NEEDLESS
 from mesh.telemetry.event_text import Names as PeerNames
 from mesh.web.certificates import Certificate, Certificates
 from mesh.web.crews import Inspection, crew_url, inspect, show_command, stage_of
@@ -27,6 +35,8 @@ from mesh.web.wording import amounts, counted, duration, line, without_colours
 
 GOES_ON = "It goes on in a “mesh crew run” that is going, or in the next one."
 REPLACED = "The change has been replaced since you opened this page. Read it again."
+READ_AGAIN = "Close this dialog, and read the item again."
+TEXT_IS_KEPT = "Your text is kept for the next “Revise…”."
 UNTESTED = "This change has not been tested yet."
 NO_RIGHT = "You do not have the right to accept or revise this item."
 
@@ -40,6 +50,9 @@ class CrewItemView:
         self._viewer, self._crew, self._item = viewer, crew, item
         self._shown: Inspection | None = None
         self._offered: Any = None
+        self._read_tree: str | None = None
+        """The change that this person has been reading, until they give an order about it."""
+        self._refused_text = ""
         with viewer.main:
             with box("bar"):
                 with box("grow heading"):
@@ -63,6 +76,7 @@ class CrewItemView:
     def _draw_evidence(self) -> None:
         with card("Change"):
             self._replaced = text(classes="notice warn").props("role=alert")
+            self._earlier = text(classes="notice plain")
             self._summary = text(classes="prose")
             self._about_change = text(classes="muted")
             self._diff = Diff("Diff")
@@ -127,13 +141,17 @@ class CrewItemView:
         })  # fmt: skip
         self._summary.text, self._about_change.text = details.summary, _about(found)
         self._diff.show(found.diff, f"{everything} prints all of it.")
-        if before and before.details.tree not in (None, details.tree):
+        if row.stage != "needs-person" or row.answer:
+            self._replaced.text = ""
+        elif self._read_tree not in (None, details.tree):
             self._replaced.text = REPLACED
+        if row.stage == "needs-person" and not row.answer:
+            self._read_tree = details.tree
+        self._earlier.text = _earlier(found)
         self._tests.show(details.tests.rstrip().split("\n"), f"{everything} prints all.")
         self._transcript.show(details.transcript, f"{everything} prints all.")
         self._text.text = details.text or "The item has only its title."
-        said = details.instructions, details.reviews
-        if before is None or said != (before.details.instructions, before.details.reviews):
+        if before is None or _said(found) != _said(before):
             self._show_what_was_said(found)
         self._history.show(
             (str(number), ({"time": it.time}, sentence(it.text)))
@@ -163,9 +181,9 @@ class CrewItemView:
 
     def _show_what_was_said(self, found: Inspection) -> None:
         with self._instructions.clear():
-            for each in found.details.instructions:
-                text("Further instructions", tag="h3")
-                text(each, "prose")
+            for heading, note in headed_instructions(found.row, found.details):
+                text(heading, tag="h3")
+                text(note, "prose")
         self._instructions.visible = bool(found.details.instructions)
         with self._reviews.clear():
             for review in found.details.reviews:
@@ -178,54 +196,59 @@ class CrewItemView:
     # What a person decides.
 
     def _offer(self, found: Inspection) -> None:
-        row, names = found.row, Names(found.header.crew)
-        may_accept = row.stage == "needs-person" and not row.answer
+        row, details = found.row, found.details
+        is_waiting = row.stage == "needs-person" and not row.answer
+        may_accept = is_waiting and details.can_accept
         is_merged = row.item == BASE and row.stage == "landed"
         may_revise = row.stage != "cancelled" and not is_merged
-        doubt = found.details.against_accepting
-        offered = (may_accept, may_revise, found.details.tree, doubt, row.tested, row.question)
+        doubt = details.against_accepting
+        offered = (is_waiting, may_accept, may_revise, doubt, row.tested, found.records.seen)
         if offered == self._offered:
             return
         self._offered = offered
         with self._buttons.clear():
-            if not self._viewer.offers.order(names.key(ORDERS, row.item)):
-                text(NO_RIGHT * may_accept, "muted")
+            if not self._viewer.offers.order(Names(found.header.crew).key(ORDERS, row.item)):
+                text(NO_RIGHT * is_waiting, "muted")
                 return
             if may_revise:
-                revise = partial(self._ask_to_revise, names, row.question)
-                button("Revise…", revise, "primary " * bool(may_accept and doubt) + "steady")
+                revise = partial(self._ask_to_revise, found)
+                button("Revise…", revise, "primary " * bool(is_waiting and doubt) + "steady")
             if may_accept:
-                accept = partial(self._ask_to_accept, names, found)
+                accept = partial(self._ask_to_accept, found)
                 button("Accept…", accept, "primary " * (not doubt) + "steady")
 
-    def _ask_to_revise(self, names: Names, question: str) -> None:
+    def _ask_to_revise(self, found: Inspection) -> None:
+        seen = found.records.seen
+
         async def send(note: str) -> str:
-            await self._viewer.in_thread(
-                lambda client: orders.revise(CrewBoard(client, names), self._item, note, self._by())
-            )
+            self._refused_text = note
+            revise = partial(orders.revise, seen=seen, note=note)
+            await self._give(found, revise, f"{READ_AGAIN} {TEXT_IS_KEPT}")
+            self._refused_text = ""
             return "Revised"
 
         effect = "An agent continues with your instructions, and the item gets its rounds again."
         with dialog("Revise this item", effect) as opened:
-            text(question and f"Its agent asks: {question}", "notice plain")
-            fields = fields_of({"type": "string"}, "What the agent should do")
-            form(self._viewer, fields, "Revise", send, opened)
+            text(seen.question and f"Its agent asks: {seen.question}", "notice plain")
+            label, kept = "What the agent should do", self._refused_text or UNSET
+            form(self._viewer, fields_of({"type": "string"}, label, kept), "Revise", send, opened)
 
-    def _ask_to_accept(self, names: Names, found: Inspection) -> None:
-        tree, omitted = found.details.tree or "", found.diff.omitted
+    def _ask_to_accept(self, found: Inspection) -> None:
+        tree, omitted = found.details.tree, found.diff.omitted
 
         async def send(_: Any) -> str:
-            await self._viewer.in_thread(
-                lambda client: orders.accept(CrewBoard(client, names), self._item, tree, self._by())
-            )
+            await self._give(found, partial(orders.accept, seen=found.records.seen), READ_AGAIN)
             return "Accepted"
 
-        effect = (
-            "It lands without a review, even if it is unfinished, protected or from a lent "
-            "machine. Its tests run on the crew's host, and still have to pass."
-            if tree
-            else "It lands as an empty commit, if the tests pass."
-        )
+        if tree:
+            effect = (
+                "It lands without a review, even if it is unfinished, protected or from a lent "
+                "machine. Its tests run on the crew's host, and still have to pass."
+            )
+        elif found.row.item == BASE:
+            effect = "Git's own merge lands, if it has no conflict and the tests pass."
+        else:
+            effect = "This records that its earlier commits leave nothing to do. No commit is made."
         with dialog("Accept this change?" if tree else "Accept this item?", effect) as opened:
             text(_about(found))
             doubt = found.details.against_accepting
@@ -241,12 +264,34 @@ class CrewItemView:
             verb = "Accept, including what is not shown" if omitted else "Accept"
             form(self._viewer, (), verb, send, opened, is_risky=bool(doubt))
 
-    def _by(self) -> str:
-        return self._viewer.grant.person if self._viewer.grant else getpass.getuser()
+    async def _give(self, found: Inspection, make: Callable[..., Order], advice: str) -> None:
+        """Store the order that `make` returns. A refusal of an outdated one ends with `advice`."""
+        by = self._viewer.grant.person if self._viewer.grant else getpass.getuser()
+
+        def give(client: Client) -> None:
+            board = CrewBoard(client, Names(found.header.crew))
+            board.order(self._item, make(orders.read(board, self._item), by=by, now=time.time()))
+
+        try:
+            await self._viewer.in_thread(give)
+        except orders.Outdated as error:
+            raise CrewError(f"{sentence(str(error))}. {advice}") from None
+        self._read_tree, self._replaced.text = None, ""
+
+
+def _said(found: Inspection) -> tuple[object, ...]:
+    return headed_instructions(found.row, found.details), found.details.reviews
+
+
+def _earlier(found: Inspection) -> str:
+    if not (commits := ", ".join(it[:10] for it in found.details.earlier_commits)):
+        return ""
+    return f"This item had landed before, as {commits}. That work is not shown here."
 
 
 def _about(found: Inspection) -> str:
     if not (tree := found.details.tree):
-        return "There is no change."
+        is_stuck = found.row.stage == "needs-person" and not found.details.can_accept
+        return "There is no change." + f" {NEEDLESS}." * is_stuck
     files = f"changes {counted(found.diff.files, 'file')}" if found.diff.files else "has no diff"
     return f"The tree {tree[:10]} {files}."

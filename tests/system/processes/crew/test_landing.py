@@ -47,14 +47,14 @@ def test_agents_that_misbehave_get_only_tested_commits_landed(shop):
 
     assert '+test = "true"' in shop.show("sneaky")["diff"]
     shop.revise("sneaky", "--accept")
-    shop.revise("idle", "--accept")
-    shop.backlog("Left", "Right", "Buggy", "Idle", "Sneaky")
+    assert "remove it from the backlog" in shop.revise("idle", "--accept", status=2).stderr
+    shop.backlog("Left", "Right", "Buggy", "Sneaky")
     paid = shop.attempts
 
     shop.run().ends(0)
 
     assert shop.attempts == paid
-    assert sorted(shop.landed()[4:]) == ["idle", "sneaky"]
+    assert shop.landed()[4:] == ["sneaky"]
 
 
 @slow

@@ -1,7 +1,8 @@
 """A crew without I/O: the real `stages` and `roster`, in a world that a seed makes up.
 
 The world stands in for the mesh, git, the agents and the people. It keeps its own account of what
-has happened, and judges the rules by that alone.
+has happened, and judges the rules by that alone. People give their orders at peers that lag, and
+an order takes a while to reach the hosts, so orders cross each other and the agents' questions.
 """
 
 import random
@@ -9,7 +10,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from mesh.crew import stages
+from mesh.crew import orders, stages
+from mesh.crew.errors import CrewError
 from mesh.crew.records import (
     Change,
     Checked,
@@ -51,11 +53,29 @@ class Run:
 
 
 @dataclass
+class Given:
+    """An order, and what its person was really looking at."""
+
+    order: Order
+    seen: list
+    asked_by: str
+    at: float
+    is_closed: bool = False
+    """Whether a commit has carried it out, or has been accepted without it."""
+
+
+@dataclass
 class Account:
     """What has really happened to one item."""
 
     orders: list = field(default_factory=list)
-    """In the order in which they were given."""
+    """Those that have reached the hosts."""
+    under_way: list = field(default_factory=list)
+    question: tuple | None = None
+    """The attempt whose question an agent has stopped with, and the item's text at that time."""
+    carried_out: set = field(default_factory=set)
+    """The instructions with which an attempt has ended well."""
+    served: set = field(default_factory=set)
     finished: set = field(default_factory=set)
     """Each tree that an agent has finished, with what it had been asked."""
     approved: set = field(default_factory=set)
@@ -64,7 +84,9 @@ class Account:
     attempts: int = 0
     tree: str = ""
     """The tree of its latest paid work."""
-    reverted_at: int | None = None
+    landed: str = ""
+    """The tree that has landed last."""
+    reverted_at: float = 0.0
 
 
 class World:
@@ -89,18 +111,33 @@ class World:
 
     def facts(self, id):
         commits, reverted = self.commits.get(id, {}), self.reverted.get(id)
-        return Facts(self.items[id], [*self.logs[id]], commits, None, AGENTS, reverted)
+        served = {*self.accounts[id].served}
+        return Facts(self.items[id], [*self.logs[id]], commits, None, AGENTS, reverted, served)
+
+    def instructions(self, id):
+        return [it for it in self.accounts[id].orders if it.order.note]
 
     def wanted(self, id):
-        return self.items[id].text, *(it.note for it in self.accounts[id].orders if it.note)
+        return self.items[id].text, frozenset(it.order.note for it in self.instructions(id))
 
     def is_accepted(self, id, tree):
-        for order in reversed(self.accounts[id].orders):
-            if order.note:
-                return False
-            if (order.tree, order.text_digest) == (tree, self.items[id].text_digest):
-                return True
-        return False
+        return any(
+            (it.order.note, it.order.tree) == ("", tree)
+            and it.order.text_digest == self.items[id].text_digest
+            and all(each.order in it.seen for each in self.instructions(id))
+            for it in self.accounts[id].orders
+        )
+
+    def is_done(self, id):
+        """Return whether the branch has an item's present text, and no instruction is open."""
+        text, commits = self.items[id].text_digest, self.commits.get(id, {})
+        notes = [it for it in self.instructions(id) if it.order.text_digest == text]
+        return text in commits and all(it.is_closed for it in notes)
+
+    def needs_nothing(self, id):
+        """Return whether a person has accepted an item's commits, and no work has come since."""
+        account = self.accounts[id]
+        return id in self.commits and account.tree == account.landed and self.is_accepted(id, "")
 
     @property
     def open_runs(self):
@@ -132,10 +169,12 @@ class World:
     def carry_out(self, id, run):
         """Make a workflow's call, and return what records its outcome."""
         account, tree, action = self.accounts[id], run.progress.tree, run.action
-        if self.facts(id).outdates(run.progress.revision):
+        facts, revision = self.facts(id), run.progress.revision
+        if facts.withdraws(run.progress) if action == "land" else facts.outdates(revision):
             return lambda progress: None
         if action == "work":
             return self.work(id, run)
+        self.judge_question(id)
         assert tree not in account.lent or self.is_accepted(id, tree), "unseen code has run"
         is_good = self.random.random() < 0.75
         if action == "review":
@@ -150,15 +189,17 @@ class World:
         elif is_good:
             verdict = Verdict("landed" if action == "land" else "passed", "", Tested("commit", ""))
             if action == "land":
-                self.land(id, tree)
+                self.land(id, run.progress)
         return lambda progress: stages.judged(progress, action, verdict)
 
     def work(self, id, run):
         account, start, decision = self.accounts[id], run.progress, run.decision
         if self.spent >= start.budget["usd"]:
             return lambda progress: stages.call_failed(progress, "work", "BudgetExceeded", "")
+        self.judge_question(id)
         assert self.attempts_in(start) == account.attempts, "a recorded attempt is forgotten"
-        assert start.tree == account.tree or id in self.commits, "paid work is lost"
+        is_follow_up = not start.tree and account.tree == account.landed
+        assert start.tree == account.tree or is_follow_up, "paid work is lost"
         assert len(start.setbacks) < self.rules.rounds
         able = [
             it
@@ -179,6 +220,9 @@ class World:
         )  # fmt: skip
         if ending == "done" or (ending == "exited" and (edits or was_cut_off)):
             account.finished.add((tree, run.asked))
+            account.carried_out |= run.asked[1]
+        task = f"task-{self.tick()}"
+        account.question = (task, run.asked[0]) if ending == "blocked" else None
         if edits and "@" in agent:
             account.lent.add(tree)
         elif "@" not in agent and ending in ("done", "exited"):
@@ -188,50 +232,61 @@ class World:
 
         def record(progress):
             stages.charged(progress, {"usd": 0, "tokens": 0}, [(agent, Share(1))])
+            stages.attempted(progress, task)
             stages.worked(progress, work)
 
         return record
+
+    def judge_question(self, id):
+        """Check that an item goes on only if its question was seen. All have the same words."""
+        account = self.accounts[id]
+        if account.question is not None and id not in self.commits:
+            task, text = account.question
+            is_seen = any(it.asked_by == task for it in account.orders)
+            assert is_seen or text != self.items[id].text, "another question's answer is applied"
 
     @staticmethod
     def attempts_in(progress):
         return sum(share.attempts for share in progress.shares.values())
 
-    def land(self, id, tree):
+    def land(self, id, progress):
+        tree, named = progress.tree, self.facts(id).named_by_commit(progress)
         account, item, key = self.accounts[id], self.items[id], (tree, self.wanted(id))
-        assert item.text_digest not in self.commits.get(id, {}), "it lands twice"
-        assert account.reverted_at != len(account.orders), "it lands again after its revert"
+        assert tree, "it lands as an empty commit"
+        assert not self.is_done(id), "it lands twice"
+        is_wanted = any(it.at > account.reverted_at for it in account.orders)
+        assert is_wanted or not account.reverted_at, "it lands again after its revert"
         if not self.is_accepted(id, tree):
             assert key in account.finished, "it lands unfinished, or against the latest order"
             needs_review = self.rules.has_review or tree in account.disputed
             assert key in account.approved or not needs_review, "it lands without its review"
-        self.commits[id] = {item.text_digest: f"commit-{self.tick()}", **self.commits.get(id, {})}
+        for it in self.instructions(id):
+            is_true = it.order.id not in named or it.order.note in account.carried_out
+            assert is_true, "a commit names an instruction that was not carried out"
+            it.is_closed = True
+        account.served.update(named)
+        account.landed = tree
+        earlier = {k: it for k, it in self.commits.get(id, {}).items() if k != item.text_digest}
+        self.commits[id] = {item.text_digest: f"commit-{self.tick()}", **earlier}
         self.reverted.pop(id, None)
 
     # People and faults.
 
     def interfere(self):
         chance, id = self.random, self.random.choice([*self.items])
-        item, account, shown = (
-            self.items[id],
-            self.accounts[id],
-            chance.choice(self.hosts).shown(id),
-        )
+        item, account = self.items[id], self.accounts[id]
         match chance.choice(
             ("accept", "accept", "revise", "edit", "revert", "crash", "fail", "raise")
         ):
-            case "accept" | "revise" as kind if id not in self.commits:
-                if kind == "revise" or shown.stage == "needs-person":
-                    said = {"tree": shown.tree} if kind == "accept" else {"note": f"{self.now}"}
-                    account.orders.append(Order(item.text_digest, "me", time=self.tick(), **said))
-                    self.logs[id].insert(chance.randint(0, len(self.logs[id])), account.orders[-1])
+            case "accept" | "revise" as kind:
+                self.give(id, kind)
+                while chance.random() < 0.4:  # A colleague is looking at the same item.
+                    self.give(id, chance.choice(("accept", "revise")))
             case "edit":
                 self.items[id] = replace(item, text=f"{self.tick()}")
             case "revert" if len(self.commits.get(id, ())) == 1:
                 [commit] = self.commits.pop(id).values()
-                self.reverted[id], account.reverted_at = (
-                    (commit, f"{self.tick()}"),
-                    len(account.orders),
-                )
+                self.reverted[id], account.reverted_at = (commit, f"{self.tick()}"), self.now
             case "fail" if self.open_runs:
                 # The work in a workflow that fails again at its redrive cannot be had.
                 if not (run := chance.choice(self.open_runs)[1]).has_failed:
@@ -240,7 +295,30 @@ class World:
                 self.budget += 4 * (kind == "raise")
                 self.hosts[chance.randrange(2)] = Host(self)
 
+    def give(self, id, kind):
+        shown, seen = self.random.choice(self.hosts).shown(id), [*self.logs[id]]
+        records = orders.Records(self.items[id], shown, seen)
+        now = self.tick() + self.random.choice((0, -50))
+        try:
+            if kind == "accept":
+                order = orders.accept(records, records.seen, f"{self.now}", now)
+            else:
+                order = orders.revise(records, records.seen, f"{self.now}", "me", now)
+        except CrewError:
+            return
+        asked_by = shown.last_task * bool(shown.question)
+        self.accounts[id].under_way.append(Given(order, seen, asked_by, self.now))
+
+    def deliver(self):
+        for id, account in self.accounts.items():
+            for given in [*account.under_way]:
+                if self.is_calm or self.random.random() < 0.15:
+                    account.under_way.remove(given)
+                    account.orders.append(given)
+                    self.logs[id].insert(self.random.randint(0, len(self.logs[id])), given.order)
+
     def step(self):
+        self.deliver()
         if self.open_runs and self.random.random() < 0.6:
             self.advance(*self.random.choice(self.open_runs))
         else:
@@ -257,7 +335,8 @@ class World:
         else:
             raise AssertionError("the run does not end")
         for id, item in self.items.items():
-            shown, has_landed = host.shown(id), item.text_digest in self.commits.get(id, {})
+            shown, has_landed = host.shown(id), self.is_done(id)
+            has_landed |= shown.stage == "landed" and self.needs_nothing(id)
             assert (shown.stage == "landed") == has_landed
             is_blocked = any(host.shown(each).stage != "landed" for each in item.after)
             is_explained = shown.note if shown.stage == "needs-person" else host.roster.halted
@@ -280,6 +359,8 @@ class Host:
         roster.items = dict(world.items)
         for progress in world.board.values():
             if world.is_calm or world.random.random() < 0.5:
+                if progress.version > roster.recorded(progress.id).version:
+                    self.ended = {it for it in self.ended if it[0] != progress.id}
                 roster.take(progress)
         for id, workflow in list(roster.open.items()):
             run = world.runs[id, workflow.number]

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesh.crew import stages
-from mesh.crew.records import Report
+from mesh.crew.records import Order, Progress, Report
 from mesh.crew.roster import Roster
 from tests.unit.mesh.crew.crew_model import World
 
@@ -25,10 +25,22 @@ def test_nothing_lands_unfinished_or_twice_nothing_is_paid_twice_and_every_run_e
 
 
 def an_acceptance_never_lapses(monkeypatch):
-    def accepts(facts, tree):
-        return any(not order.note and order.tree == tree for order in facts.orders)
+    def acceptances(facts, tree):
+        return [order for order in facts.orders if not order.note and order.tree == tree != ""]
 
-    monkeypatch.setattr(stages.Facts, "accepts", accepts)
+    monkeypatch.setattr(stages.Facts, "acceptances", acceptances)
+
+
+def the_latest_order_wins_whatever_it_has_seen(monkeypatch):
+    monkeypatch.setattr(stages, "counting", lambda orders: sorted(orders, key=lambda it: it.time))
+
+
+def an_answer_fits_each_question_with_the_same_words(monkeypatch):
+    monkeypatch.setattr(Order, "names_question", lambda it, own: it.question == own.question)
+
+
+def an_accepted_commit_names_every_instruction(monkeypatch):
+    monkeypatch.setattr(Progress, "lacks", lambda *_: False)
 
 
 def partial_work_counts_as_done(monkeypatch):
@@ -53,7 +65,14 @@ def a_workflows_result_is_not_read(monkeypatch):
 
 @pytest.mark.parametrize(
     "plant",
-    [an_acceptance_never_lapses, partial_work_counts_as_done, a_workflows_result_is_not_read],
+    [
+        an_acceptance_never_lapses,
+        the_latest_order_wins_whatever_it_has_seen,
+        an_answer_fits_each_question_with_the_same_words,
+        an_accepted_commit_names_every_instruction,
+        partial_work_counts_as_done,
+        a_workflows_result_is_not_read,
+    ],
 )
 def test_a_planted_fault_is_found(monkeypatch, plant):
     plant(monkeypatch)

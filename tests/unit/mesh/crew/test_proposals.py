@@ -1,4 +1,4 @@
-"""The last look before a tested commit lands, in a real repository."""
+"""Making a commit, and the last look before it lands, in a real repository."""
 
 from types import SimpleNamespace
 
@@ -7,9 +7,9 @@ import pytest
 from mesh.crew.branches import open_branch
 from mesh.crew.errors import Unreachable
 from mesh.crew.host import Host
-from mesh.crew.landing.proposals import Proposer
-from mesh.crew.landing.queue import Build, Land
-from mesh.crew.records import Item, Progress, Queued
+from mesh.crew.landing.proposals import ALREADY_THERE, Proposal, Proposer
+from mesh.crew.landing.queue import Build, Conflict, Land
+from mesh.crew.records import Change, Item, Order, Progress, Queued, Snapshot, Verdict
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
 from mesh.crew.stages import Facts
@@ -37,3 +37,21 @@ def test_a_host_that_may_have_missed_a_withdrawal_lands_nothing(shop, state):
     state = "current"
     assert proposer.land(proposal, land).kind == "landed"
     assert shop.git("rev-parse", "crew") == land.commit
+
+
+def test_an_accepted_change_that_the_branch_already_has_makes_no_empty_commit(shop):
+    item, base = Item("a", "A", "Make tea."), shop.git("rev-parse", "HEAD")
+    repository, settings = Repository(shop.top), Settings(backlog="backlog", branch="crew")
+    (branch := open_branch(repository, settings)).create()
+    same = shop.commit("Make the same tea", {"tea.txt": "tea"})
+    tree = shop.git("rev-parse", "HEAD^{tree}")
+    accepted = Order(item.text_digest, "me", tree=tree, id="0a", seen=[])
+    board = SimpleNamespace(item=lambda _: item, orders=lambda _: [accepted])
+    proposer = Proposer(Host(settings, repository, branch, board, dict))
+    change, queued = Change(Snapshot([base]), tree), Queued("ticket", "land", 0)
+    progress = Progress("a", revision=Facts(item, [], {}).revision, change=change)
+    proposal = Proposal(item, progress, queued, change, base, tree, ["tea.txt"])
+
+    assert proposer.build(proposal, Build("a", same, same)) == Verdict("obstacle", ALREADY_THERE)
+    behind = Build("a", parent=same, tip=base)
+    assert proposer.build(proposal, behind) == Conflict(["tea.txt"], is_with_tip=False)
