@@ -14,7 +14,7 @@ import msgspec
 from mesh.crew.board import CrewBoard
 from mesh.crew.errors import CrewError
 from mesh.crew.records import BASE, Item, Order, Progress, clipped, digest
-from mesh.crew.stages import NEEDLESS, counting
+from mesh.crew.stages import NEEDLESS, counting, placeholders_in
 
 NOTE_BYTES, ORDERS_LIMIT = 16 * 1024, 100
 QUOTED_BYTES = 200
@@ -109,6 +109,8 @@ def reason_not_to_accept(progress: Progress) -> str:
             f"{id} has no change, so there is nothing to accept. Give it instructions to have an "
             f"agent try again. {NEEDLESS}"
         )
+    if progress.tree and progress.placeholders:
+        return placeholders_in(progress.placeholders)
     return ""
 
 

@@ -402,6 +402,7 @@ class Progress(msgspec.Struct):
         carried_out: The ids of the instructions with which an attempt has ended well.
         earlier_commits: The commits as which it had landed before its present change, if the
             branch still has one. The oldest is first.
+        placeholders: The files in which its change has the placeholder of a removed secret.
     """
 
     id: str
@@ -456,6 +457,7 @@ class Progress(msgspec.Struct):
     given: list[str] = []
     carried_out: list[str] = []
     earlier_commits: list[str] = []
+    placeholders: list[str] = []
 
     @property
     def tree(self) -> str:
@@ -538,7 +540,7 @@ class Verdict(msgspec.Struct, frozen=True):
         rewritten: The tracked files that the tests have changed.
         is_flaky: Whether the branch's own tests have passed only at the second try.
         is_timeout: Whether the tests have failed by running out of time.
-        paths: The paths of a conflict.
+        paths: The paths of a conflict, or of the placeholders that are an obstacle.
     """
 
     kind: Literal[

@@ -59,6 +59,7 @@ from mesh.crew.records import (
     Wait,
     clipped,
     digest,
+    named,
 )
 from mesh.external_programs.changes import listed
 
@@ -285,6 +286,14 @@ def distrust(change: Change, rules: Rules) -> str:
         return ""
     machine = change.machine or "an unknown machine"
     return f"its change comes from {machine}, and a test would run it on this host"
+
+
+def placeholders_in(paths: Sequence[str]) -> str:
+    """Return why a change cannot land if some of its files have had a secret removed."""
+    return (
+        f"a placeholder stands for a removed secret in {listed(paths)}, so the change cannot land: "
+        "tell an agent what belongs there, with `mesh crew revise`"
+    )
 
 
 def pause_s(progress: Progress) -> float:
@@ -532,7 +541,7 @@ def renamed(former: Progress, id: str) -> Progress:
     return Progress(
         id, revision=former.revision, needs_work=former.needs_work, change=former.change,
         evidence=former.evidence, has_markers=former.has_markers, report=former.report,
-        question=former.question, dropped=former.dropped,
+        question=former.question, dropped=former.dropped, placeholders=former.placeholders,
     )  # fmt: skip
 
 
@@ -640,6 +649,7 @@ def worked(progress: Progress, work: Work) -> bool:
     if work.change is not None and (work.has_edited or ending in ("done", "exited")):
         _take_change(progress, work.change)
         progress.has_markers &= bool(work.marked)
+        progress.placeholders = named(work.leaks)
     if work.has_edited:
         progress.idle, progress.warnings = [], []
     is_reminded, progress.is_reminded = progress.is_reminded, False
@@ -791,6 +801,7 @@ def judged(progress: Progress, action: Action, verdict: Verdict) -> bool:
             progress.verdict = ""
         case "obstacle" | "unlandable":
             obstruct(progress, verdict.note, "landing" if kind == "unlandable" else "other")
+            progress.placeholders = verdict.paths or progress.placeholders
     return False
 
 

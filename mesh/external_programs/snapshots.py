@@ -225,7 +225,7 @@ def _look_into(outer: View, path: str) -> Inner | None:
         return None
     head, index, files = "", view.path / ".git/index", {}
     if repository := repository_at(view.path):
-        head, index = repository.head, repository.index
+        head, index = repository.head, repository.index_file
         known = outer.env.get("GIT_ALTERNATE_OBJECT_DIRECTORIES", "")
         places = os.pathsep.join(filter(None, [known, quoted(repository.objects)]))
         view = view.with_env(GIT_ALTERNATE_OBJECT_DIRECTORIES=places)

@@ -4,6 +4,8 @@ Invariants:
     crew-once: an item with one text lands at most once, and so does each instruction for it,
         because their trailers are looked for on the tip from which the compare-and-swap moves the
         branch.
+    crew-no-placeholder: a change that adds the placeholder of a removed secret never lands, whoever
+        has accepted it.
 """
 
 from collections.abc import Collection
@@ -14,9 +16,10 @@ from mesh.crew.commits import message
 from mesh.crew.errors import Unreachable, is_passing
 from mesh.crew.host import Host
 from mesh.crew.landing import certificates
+from mesh.crew.landing.inspection import with_placeholders
 from mesh.crew.landing.queue import Build, Built, Conflict, Land
-from mesh.crew.records import Change, Item, Merging, Progress, Question, Queued, Report, Verdict
-from mesh.crew.stages import NEEDLESS, Facts, distrust
+from mesh.crew.records import Change, Item, Merging, Progress, Question, Queued, Report, Verdict, named
+from mesh.crew.stages import NEEDLESS, Facts, distrust, placeholders_in
 from mesh.external_programs.changes import listed
 
 ALREADY_THERE = f"the branch already has all of its change, so there is nothing to land. {NEEDLESS}"
@@ -91,6 +94,8 @@ class Proposer:
         base, tree, parent = proposal.base, proposal.tree, build.parent
         if facts.withdraws(proposal.progress):
             return Verdict("outdated")
+        if proposal.change and (paths := with_placeholders(repository, proposal.base, proposal.tree)):
+            return Verdict("obstacle", placeholders_in(paths), paths=named(paths))
         if (merge := facts.item.merge) is not None and proposal.change is None:
             return self._own_merge(proposal, facts, merge, build)
         if proposal.change is None:

@@ -25,7 +25,7 @@ class InnerRepository(NamedTuple):
     """A repository that has a commit checked out, with git's folder for it."""
 
     folder: Path
-    index: Path
+    index_file: Path
     objects: Path
     head: str
 

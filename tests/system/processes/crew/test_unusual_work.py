@@ -1,4 +1,4 @@
-"""Work that an ordinary commit would lose: ignored source, and a submodule that has moved."""
+"""Work that an ordinary commit would lose or spoil: ignored source, secrets and submodules."""
 
 import pytest
 
@@ -26,6 +26,18 @@ def test_ignored_source_waits_for_a_person_and_products_hold_nothing_up(shop):
     shop.run().ends()
     files = shop.git("diff", "--name-only", "main", "crew/backlog").split()
     assert (files, len(shop.attempts)) == (["products", "source", "web/lib/money.js"], 2)
+
+
+def test_an_address_from_a_copied_file_lands_and_a_placeholder_cannot_be_accepted(shop):
+    shop.commit("Ignore", {".gitignore": ".env"})
+    shop.write({".env": "ADDRESS=http://localhost:3000\nKEY=made-up-0123456789abcdef\n"})
+    shop.configure({"ann": "grep -i ^$MESH_ITEM .env > $MESH_ITEM"}, copy=".env", rounds=1)
+    shop.backlog("Address", "Key")
+
+    shop.run().ends(1)
+
+    assert shop.git("show", "crew/backlog:address") == "ADDRESS=http://localhost:3000"
+    assert "a removed secret in key" in shop.revise("key", "--accept", status=1).stderr
 
 
 @needs_sandbox

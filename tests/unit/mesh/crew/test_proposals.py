@@ -13,6 +13,7 @@ from mesh.crew.records import Change, Item, Order, Progress, Queued, Snapshot, V
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
 from mesh.crew.stages import Facts
+from mesh.external_programs.changes import MARK
 from mesh.local.requests.board_requests import BoardStatus
 
 
@@ -55,3 +56,21 @@ def test_an_accepted_change_that_the_branch_already_has_makes_no_empty_commit(sh
     assert proposer.build(proposal, Build("a", same, same)) == Verdict("obstacle", ALREADY_THERE)
     behind = Build("a", parent=same, tip=base)
     assert proposer.build(proposal, behind) == Conflict(["tea.txt"], is_with_tip=False)
+
+
+def test_a_placeholder_does_not_land_although_an_earlier_release_has_accepted_it(shop):
+    item, base = Item("a", "A", "Make tea."), shop.git("rev-parse", "HEAD")
+    repository, settings = Repository(shop.top), Settings(backlog="backlog", branch="crew")
+    (branch := open_branch(repository, settings)).create()
+    shop.commit("Say where it runs", {"README": f"Open {MARK}."})
+    tree = shop.git("rev-parse", "HEAD^{tree}")
+    accepted = Order(item.text_digest, "me", tree=tree)
+    board = SimpleNamespace(item=lambda _: item, orders=lambda _: [accepted])
+    proposer = Proposer(Host(settings, repository, branch, board, dict))
+    change, queued = Change(Snapshot([base]), tree), Queued("ticket", "land", 0)
+    progress = Progress("a", revision=Facts(item, [], {}).revision, change=change)
+    proposal = Proposal(item, progress, queued, change, base, tree, ["README"])
+
+    verdict = proposer.build(proposal, Build("a", base, base))
+
+    assert (verdict.kind, verdict.paths) == ("obstacle", ["README"])

@@ -5,6 +5,7 @@ import pytest
 
 from mesh import BlobRef
 from mesh.crew import stages
+from mesh.crew.orders import reason_not_to_accept
 from mesh.crew.records import (
     BASE,
     Change,
@@ -164,6 +165,24 @@ def test_a_secret_is_a_setback_and_a_file_that_was_too_large_needs_a_person():
     assert story.work("ann", leaks=[".env.bak"], dropped=["core"]).action == "work"
     assert "secret into .env.bak" in story.progress.setbacks[0].reason
     assert story.work("ann").note.endswith("too large to store: core")
+
+
+def test_a_change_cannot_be_accepted_while_it_has_a_placeholder():
+    story = Story()
+
+    def refusal(decision):
+        stages.show(story.progress, decision, 0.0)
+        assert decision.stage == "needs-person"
+        return reason_not_to_accept(story.progress)
+
+    assert "secret in README" in refusal(story.work("ann", "blocked", "Why?", leaks=["README"]))
+    story.order(note="Leave it out.")
+    assert refusal(story.work("ann", "blocked", "Like this?")) == ""
+
+    # Only the queue finds one in a change that release 0.7 has recorded.
+    assert story.order(tree=story.progress.tree).action == "land"
+    stages.judged(story.progress, "land", Verdict("obstacle", "a placeholder", paths=["old"]))
+    assert "secret in old" in refusal(story.next())
 
 
 @pytest.mark.parametrize(
