@@ -37,7 +37,7 @@ def test_an_address_from_a_copied_file_lands_and_a_placeholder_cannot_be_accepte
     shop.run().ends(1)
 
     assert shop.git("show", "crew/backlog:address") == "ADDRESS=http://localhost:3000"
-    assert "a removed secret in key" in shop.revise("key", "--accept", status=1).stderr
+    assert "a removed secret in key" in shop.revise("key", "--accept", status=2).stderr
 
 
 @needs_sandbox
