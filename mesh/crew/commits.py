@@ -92,6 +92,7 @@ class Landings:
         """The commits that each revert undoes, the oldest revert first."""
         self._commits: dict[str, dict[str, str]] = {}
         self._orders: dict[str, set[str]] = {}
+        self._digests: dict[str, dict[str, None]] = {}
         self._descends = functools.cache(lambda new, old: repository.contains([new], [old]))
         self.reverted: dict[str, tuple[str, str]] = {}
 
@@ -103,6 +104,10 @@ class Landings:
     def of(self, item: str) -> dict[str, str]:
         """Return the commits of an id by the digests of their texts, the newest first."""
         return dict(reversed(self._commits.get(item, {}).items()))
+
+    def digests_of(self, item: str) -> list[str]:
+        """Return the digests with which an id has landed, even if reverted, the newest first."""
+        return [*reversed(self._digests.get(item, ()))]
 
     def orders_of(self, item: str) -> set[str]:
         """Return the ids of the instructions that have landed, even if they were reverted since."""
@@ -150,7 +155,9 @@ class Landings:
         commits: dict[str, dict[str, str]] = {}
         reverted: dict[str, tuple[str, str]] = {}
         orders, kept = dict[str, set[str]](), set[Mark]()
+        digests: dict[str, dict[str, None]] = {}
         for mark, commit in self._landings:
+            digests.setdefault(mark.item, {})[mark.text_digest] = None
             orders.setdefault(mark.item, set()).update(mark.orders)
             later = (it for it in reverts.get(mark, ()) if not self._descends(commit, it))
             if revert := undone.get(commit) or next(later, ""):
@@ -160,3 +167,4 @@ class Landings:
                 commits.setdefault(mark.item, {})[mark.text_digest] = commit
                 reverted.pop(mark.item, None)
         self._commits, self._orders, self.reverted = commits, orders, reverted
+        self._digests = digests

@@ -14,7 +14,7 @@ import msgspec
 
 from mesh.crew.errors import CrewError
 from mesh.crew.ids import slug
-from mesh.crew.records import Names, digest
+from mesh.crew.records import Names, Request, digest
 from mesh.crew.repository import Repository
 from mesh.external_programs.checkouts import state_folder
 from mesh.local.syncing import sync_file
@@ -34,6 +34,7 @@ class Memory(msgspec.Struct):
         read: For each crew, a digest of each item as this host's file last had it.
         rules: For each crew, a digest of each of its rules as this host's last run had it.
         bases: For each backlog and branch, the usual base when this host began that branch.
+        requests: For each crew, its items' requests as this host has last seen them.
     """
 
     id: str
@@ -44,6 +45,7 @@ class Memory(msgspec.Struct):
     read: dict[str, dict[str, str]] = {}
     rules: dict[str, dict[str, str]] = {}
     bases: dict[str, str] = {}
+    requests: dict[str, dict[str, Request]] = {}
 
     def crew_of(self, backlog: str, branch: str, origin: str) -> str:
         """Return the name of a backlog's crew. `Home.names` explains the arguments."""
@@ -93,23 +95,6 @@ class Home:
                     "with `mesh crew show`"
                 ) from None
             yield
-
-    def claim(self, backlog: str, file: Path) -> None:
-        """Note a backlog's file.
-
-        Raises:
-            CrewError: Another file that still exists has had that name.
-        """
-        top, path = self._repository.top, file.absolute().parent.resolve() / file.name
-        with self.changing() as memory:
-            other = top / memory.files.get(backlog, path)
-            if other.exists() and not other.samefile(path):
-                raise CrewError(
-                    f"{path} has the same name as {other}, so they would share one branch and "
-                    "cancel each other's items: rename this one, or remove the other if this "
-                    "replaces it"
-                )
-            memory.files[backlog] = str(path.relative_to(top) if path.is_relative_to(top) else path)
 
     def choose_mesh(self, named: Path | None, running: Path | None) -> Path:
         """Return the crews' mesh folder. The first one is kept for as long as it exists.

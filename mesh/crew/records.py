@@ -9,7 +9,7 @@ together. So add them at the end of `Progress`, or to a struct that omits its de
 """
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -98,6 +98,7 @@ class Header(msgspec.Struct, frozen=True):
         settings: A digest of each setting that all hosts should share.
         host: The host of that run, and `began` its start.
         rules: The value of each setting that they must share. Release 0.6 has stored none.
+        file: The backlog's path, from the top of that host's checkout if it is in there.
     """
 
     crew: str
@@ -109,6 +110,7 @@ class Header(msgspec.Struct, frozen=True):
     host: str
     began: float
     rules: dict[str, Any] = {}
+    file: str = ""
 
 
 class Followed(msgspec.Struct, frozen=True):
@@ -132,6 +134,42 @@ class Merging(msgspec.Struct, frozen=True):
     is_rewritten: bool = False
 
 
+class Request(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Which of the requests with an item's id is the present one, and what has been seen of it.
+
+    Attributes:
+        follows: The digest with which the request before it has landed, or "" for the first.
+        number: How many requests since that one a person has settled without a commit.
+        doubt: Why it may be a new request, unless that is certain. It then waits for a person.
+        since: The time up to which git's versions of the backlog were known when it began.
+        is_copy: Whether the backlog has had it beside another item that has landed with its text.
+            It is then not that item under a new name.
+        left: How it has left the backlog, if git's history does not show that.
+        ticked: How many done items have had its id: lately, and `most_ticked` at most.
+        is_reopened: Whether its issue has ever been reopened, if its tracker has said so.
+        updated: When its issue has last changed, or 0 if its tracker has not said so.
+    """
+
+    follows: str = ""
+    number: int = 0
+    doubt: str = ""
+    since: float = 0.0
+    is_copy: bool = False
+    left: Literal["", "missing", "closed"] = ""
+    ticked: int = 0
+    most_ticked: int = 0
+    is_reopened: bool | None = None
+    updated: float = 0.0
+
+    def digest(self, of_text: str) -> str:
+        """Return its digest, given that of its text. The first request has the text's own."""
+        return digest(of_text, self.follows, str(self.number)) if self.follows else of_text
+
+    def has_landed(self, commits: Mapping[str, str]) -> bool:
+        """Return whether it has landed with any text, given its id's commits, the newest first."""
+        return next(iter(commits), self.follows) != self.follows
+
+
 class Item(msgspec.Struct, frozen=True):
     """One item of a backlog.
 
@@ -143,6 +181,7 @@ class Item(msgspec.Struct, frozen=True):
         context: What its prompts add, such as its issue's comments. A change to it revises nothing.
         merge: What it merges, if it is the item `BASE`.
         is_unlisted: Whether it is missing from a tracker's list that may be only a first page.
+        request: None if only release 0.7 or an earlier one has stored it.
     """
 
     id: str
@@ -156,11 +195,13 @@ class Item(msgspec.Struct, frozen=True):
     context: str = ""
     merge: Merging | None = None
     is_unlisted: bool = False
+    request: Request | None = None
 
     @property
     def text_digest(self) -> str:
         """The value of its trailer `Mesh-Text`. Line breaks and indentation do not count."""
-        return digest(*self.text.split())
+        of_text = digest(*self.text.split())
+        return of_text if self.request is None else self.request.digest(of_text)
 
 
 class Order(msgspec.Struct, frozen=True):

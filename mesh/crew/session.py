@@ -17,7 +17,7 @@ import mesh
 from mesh import Agent, Client, MeshError
 from mesh.crew import agreement, cleanup
 from mesh.crew.backlog.live import LiveBacklog
-from mesh.crew.backlog.reading import name_of
+from mesh.crew.backlog.naming import backlog_name, place_of
 from mesh.crew.board import CrewBoard
 from mesh.crew.branches import adopted_base, open_base, open_branch, usual_base
 from mesh.crew.confinement import ADVICE, SandboxRule, check_sandbox
@@ -68,7 +68,7 @@ class Machine(Protocol):
 def preview(file: Path, warn: Callable[[str], None]) -> LiveBacklog:
     """Read a backlog as a run would. That needs no agent and no mesh, and changes no branch."""
     repository = Repository(Path.cwd())
-    settings = read_settings(repository.top, Path.cwd(), name_of(file), (), None)
+    settings = read_settings(repository.top, Path.cwd(), backlog_name(repository, file), (), None)
     branch = open_branch(repository, settings)
     branch.refresh()
     return LiveBacklog(file, repository, settings, branch, warn)
@@ -104,7 +104,9 @@ class Session:
     ) -> None:
         self._warn, self._is_forced, self._watches = warn, is_forced, watches
         self._repository = repository = Repository(Path.cwd())
-        settings = read_settings(repository.top, Path.cwd(), name_of(file), agents, test, sandbox)
+        settings = read_settings(
+            repository.top, Path.cwd(), backlog_name(repository, file), agents, test, sandbox
+        )
         self.settings, beside = settings, file.resolve().parent
         if (beside / FILE).exists() and beside != repository.top / settings.folder:
             warn(f"{beside / FILE} is not read: run the crew in that folder to use it")
@@ -118,7 +120,7 @@ class Session:
             raise CrewError(
                 f"`base` names the crew's own branch: name another, or remove it from {FILE}"
             )
-        self.backlog = LiveBacklog(file, repository, settings, self.branch, warn)
+        self.backlog = LiveBacklog(file, repository, settings, self.branch, warn, watches=watches)
         self.backlog.tell()
         if not settings.test:
             raise CrewError(
@@ -133,7 +135,7 @@ class Session:
         )
         self._commands = {name: Command(name, settings, repository) for name in settings.agents}
         self._checks, self.home = Checks(repository, settings), Home(repository)
-        self.home.claim(settings.backlog, file)
+        self._place = place_of(repository, file)
         self._cleanup_at = float("-inf")
         self._workers, self._others = contextlib.ExitStack(), contextlib.ExitStack()
 
@@ -387,12 +389,23 @@ class Session:
                 "a vote"
             )
 
+    def _check_file(self, header: Header) -> None:
+        """Refuse to join the crew of another list, which has taken this one's name elsewhere."""
+        own, other = (self._repository.top / it for it in (self._place, header.file))
+        if other.is_file() and own.exists() and not (self._is_forced or other.samefile(own)):
+            raise CrewError(
+                f"the run at {header.host} has {header.file} as the backlog {header.backlog}, so "
+                f"{self._place} would share its items: rename this file, or pass --force if it "
+                "replaces the other"
+            )
+
     def _share_settings(self) -> None:
         """Make this host's rules the crew's, unless that would undo another host's change."""
         board, settings, crew = self.board, self.settings, self.board.names.crew
         earlier, here = board.header(), self._here
         rules, others = self._host.agreed, agreement.digests(settings.shared)
         if earlier is not None and self.branch.remote:
+            self._check_file(earlier)
             # Release 0.6 has kept no memory of a host's last run but the header.
             own = earlier.settings if earlier.host == here else {}
             last = self.home.read().rules.get(crew, own)
@@ -414,7 +427,7 @@ class Session:
             self.branch.base = open_base(self._repository, self.branch.remote, base)
         header = Header(
             crew, settings.backlog, self._repository.top.name, settings.branch, settings.budget,
-            others | agreement.digests(rules), here, self._host.began, rules,
+            others | agreement.digests(rules), here, self._host.began, rules, self._place,
         )  # fmt: skip
         self._sandbox_rule.share(settings, board)
         board.client.board.put(board.names.header, msgspec.to_builtins(header))
@@ -448,7 +461,7 @@ class Session:
         beacon = Beacon(self.board, self.home.read().id, settings.test_slots)
         self._others.callback(beacon.close)  # Only once this host's tests have ended.
         checks = self._checks
-        self._lander = Lander(host, beacon, self.backlog.is_checked, self._warn)
+        self._lander = Lander(host, beacon, self.backlog.objection, self._warn)
         own = (lender(host), coordinator(host, checks), tester(host, checks, beacon.name))
         self._others.enter_context(mesh.embedded(*own, dir=folder, drain=DRAIN_S))
         self._others.enter_context(self._lander.running())

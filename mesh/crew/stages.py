@@ -50,6 +50,7 @@ from mesh.crew.records import (
     Progress,
     Queued,
     Report,
+    Request,
     Review,
     Setback,
     Share,
@@ -83,6 +84,10 @@ REVISED = "The task has been revised since this change was made. Bring the chang
 LANDED = (
     "This task has been done before, and the files have that work. Only the further instructions "
     "are left to do, in one more commit."
+)
+AGAIN = (
+    "A task with this name has been done before, and the files have that work. It has been asked "
+    "for again since, so find out what is left to do now."
 )
 REMINDER = (
     "The last answer did not end with one of the three lines below. Check what is left to do, and "
@@ -174,9 +179,18 @@ class Facts:
     @property
     def task(self) -> Item:
         """The item as agents and reviewers are told it."""
-        if self.item.text_digest not in self.landed:
+        if self.item.text_digest in self.landed:
+            remark = LANDED
+        elif self.landed and self.request.follows:
+            remark = AGAIN
+        else:
             return self.item
-        return replace(self.item, context=f"{LANDED}\n\n{self.item.context}".strip())
+        return replace(self.item, context=f"{remark}\n\n{self.item.context}".strip())
+
+    @property
+    def request(self) -> Request:
+        """What the item's backlog has shown of it."""
+        return self.item.request or Request()
 
     @property
     def revision(self) -> str:
@@ -465,10 +479,20 @@ def _after_other_landing(progress: Progress, facts: Facts) -> Decision | None:
         return None
     if facts.landed and facts.item.text_digest not in facts.landed:
         commit = next(iter(facts.landed.values()))
-        return _person(f"its text has changed since it landed as {commit[:10]}")
-    if facts.renamed is not None:
+        if facts.request.has_landed(facts.landed):
+            return _person(f"its text has changed since it landed as {commit[:10]}")
+        if facts.request.doubt and not (facts.instructions or progress.commit):
+            return _person(
+                f"it may have been asked for again since it landed as {commit[:10]}, because "
+                f"{facts.request.doubt}. Say what is left to do, or accept it if nothing is"
+            )
+    if facts.renamed is not None and not facts.request.is_copy:
         other, commit = facts.renamed
-        return Decision("rest", "landed", f"its text has landed as {other}, in {commit[:10]}")
+        note = f"its text has landed as {other}, in {commit[:10]}"
+        if facts.item.former_id:
+            return Decision("rest", "landed", note)
+        if progress.change is None:
+            return _person(f"{note}. If it is new work, say what to do. {NEEDLESS}")
     if progress.commit:
         return _person(
             f"it had landed as {progress.commit[:10]}, which the branch no longer has. If its "

@@ -32,7 +32,8 @@ class Edits(NamedTuple):
     notices: list[str]
 
 
-def _digest(item: Item) -> str:
+def digest_of(item: Item) -> str:
+    """Return what a host remembers of an item in its file."""
     return digest(item.title, item.text, *item.after)[:16]
 
 
@@ -43,6 +44,7 @@ def merge_edits(
     *,
     is_fetched: bool = False,
     closed: Collection[str] = (),
+    kept: Collection[str] = (),
     unlisted: Collection[str] = (),
 ) -> Edits:
     """Merge a file's items into the crew's.
@@ -53,27 +55,30 @@ def merge_edits(
         read: What the last merge has returned, if there was one.
         is_fetched: Whether `refresh` has just written the file.
         closed: The issues that it shows as closed.
+        kept: All ids that it has, also for items that are done. Those have not been renamed.
         unlisted: The missing items that may be on a further page. They wait, and are not removed.
     """
     if is_fetched:
         read = {id: "" if it.is_removed else (read or {}).get(id, "") for id, it in shared.items()}
-    written = {item.id: _digest(item) for item in file}
+    written = {item.id: digest_of(item) for item in file}
     items, differing = {}, []
     for position, item in enumerate(file):
         known = shared.get(item.id)
         is_edited_here = read is not None and read.get(item.id) != written[item.id]
-        if known is None or is_edited_here:
+        if known is None:
             items[item.id] = replace(item, position=position)
-        elif known.is_removed or _digest(known) != written[item.id]:
-            differing.append(item.id)
+        elif is_edited_here or (not known.is_removed and digest_of(known) == written[item.id]):
+            items[item.id] = replace(
+                item, position=position, former_id=known.former_id, request=known.request
+            )
         else:
-            items[item.id] = replace(item, position=position, former_id=known.former_id)
+            differing.append(item.id)
     absent = [item for item in shared.values() if not item.is_removed and item.id not in written]
     left = closed if read is None else read
     differing += [item.id for item in absent if item.id not in left]
     removed = [item for item in absent if item.id in left and item.id not in unlisted]
     waiting = [item for item in absent if item.id in left and item.id in unlisted]
-    former = {item.text_digest: item.id for item in removed if item.text.strip()}
+    former = {it.text_digest: it.id for it in removed if it.text.strip() and it.id not in kept}
     for item in [item for item in items.values() if item.id not in shared and not item.is_numbered]:
         items[item.id] = replace(item, former_id=former.pop(item.text_digest, ""))
     items |= {item.id: replace(item, is_removed=True) for item in removed}

@@ -6,18 +6,25 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from mesh import Cancelled, MeshError
 from mesh.crew.backlog.drafts import Known
-from mesh.crew.backlog.edits import merge_edits
+from mesh.crew.backlog.edits import Edits, merge_edits
+from mesh.crew.backlog.history import History
+from mesh.crew.backlog.naming import is_moved, place_of
 from mesh.crew.backlog.reading import Backlog, read_backlog
+from mesh.crew.backlog.requests import Requests
 from mesh.crew.backlog.versions import AGREE_S, Versions
-from mesh.crew.board import ITEMS, CrewBoard
+from mesh.crew.board import ITEMS, ORDERS, CrewBoard
 from mesh.crew.branches import Branch
-from mesh.crew.errors import CrewError, is_passing
+from mesh.crew.errors import CrewError, Unreachable, is_passing
 from mesh.crew.home import Home
 from mesh.crew.landing.checks import Checks, timed
-from mesh.crew.records import BASE, Item, clipped
+from mesh.crew.landing.queue import HELD_MOST_S
+from mesh.crew.records import BASE, Item, Order, Verdict, clipped
 from mesh.crew.repository import Repository
 from mesh.crew.settings import Settings
 from mesh.local.parsing.texts import shortened
@@ -27,8 +34,24 @@ REFRESH_TIMEOUT_S = 300.0
 """How long `refresh` may take, because the file is not read meanwhile."""
 FRESH_S = 86_400.0
 """For how long after a `refresh` has worked a run may start without one. Issues get closed."""
+RECENT_S = HELD_MOST_S + 5
+"""For how long the outcome of a `refresh` lets a change land. The queue asks again before then."""
+PASSED = "it has passed, and waits"
 NAMED_LIMIT, QUOTED_BYTES = 20, 500
 """How many skipped things and how many warnings a run names for one version."""
+
+
+class _Outcome(NamedTuple):
+    """What a `refresh` has come to.
+
+    Attributes:
+        taken: When the crew took it in. For a failure, that of the first in a row.
+        failure: Why it has told nothing, or "".
+    """
+
+    began: float
+    taken: float
+    failure: str
 
 
 class LiveBacklog:
@@ -48,12 +71,13 @@ class LiveBacklog:
         settings: Settings,
         branch: Branch,
         warn: Callable[[str], None],
+        *,
+        watches: bool = False,
     ) -> None:
         self._file, self._settings, self._branch, self._warn = file, settings, branch, warn
         self._home, self._checks = Home(repository), Checks(repository, settings)
-        self._stopped, self._is_shared = threading.Event(), False
-        self._checked = float("-inf")
-        """When the last `refresh` began of which the crew has the outcome."""
+        self._stopped, self._is_shared, self._watches = threading.Event(), False, watches
+        self._outcome = _Outcome(float("-inf"), float("-inf"), "")
         self._said: dict[str, set[str]] = {}
         memory = self._home.read()
         crew = memory.crew_of(settings.backlog, branch.name, branch.origin)
@@ -62,6 +86,12 @@ class LiveBacklog:
         refresh = self._refresh if settings.refresh else None
         self._versions = Versions(file, refresh, warn, known=self._recent() if refresh else None)
         self.current = self._read(Known(memory.read.get(crew, {}), {}, self._landed()))
+        self._remembered = memory.requests.get(crew, {})
+        self._place = place_of(repository, file)
+        self._history = History(repository, branch, settings.backlog, file, self._read_earlier)
+        self._is_replaced = memory.files.get(settings.backlog, self._place) != self._place and (
+            not is_moved(memory, settings.backlog, self.current)
+        )
 
     @property
     def is_settled(self) -> bool:
@@ -70,17 +100,34 @@ class LiveBacklog:
 
     @property
     def landed(self) -> dict[str, str]:
-        """The commit of each of the file's items that has landed, by the item's id."""
-        of, items = self._branch.landings.of, self.current.items
-        return {it.id: commit for it in items if (commit := of(it.id).get(it.text_digest))}
+        """The commit of each of the file's items that has landed, as far as this host knows."""
+        items = {
+            it.id: replace(it, request=self._remembered.get(it.id)) for it in self.current.items
+        }
+        items |= {it.id: it for it in self._requests(items, {}).added_to([])}
+        of = self._branch.landings.of
+        return {id: commit for id, it in items.items() if (commit := of(id).get(it.text_digest))}
 
-    def is_checked(self, since: float) -> bool:
-        """Return whether the crew has the outcome of a `refresh` that began after a time.
+    def objection(self, since: float) -> Verdict | None:
+        """Return why a change that has been ready since a time must not land now, or None.
 
-        If it has not, `follow` starts one. Any one thread may call this.
+        Its item may have been closed, so the crew needs a version from after that time, and a
+        recent one. If it has none, `follow` runs `refresh`. Any one thread may call this.
         """
-        self._versions.wanted = max(self._versions.wanted, since)
-        return not self._settings.refresh or self._checked >= since
+        outcome, now = self._outcome, time.monotonic()
+        if not self._settings.refresh:
+            return None if self.is_settled else Verdict("held", f"{PASSED} for the backlog")
+        if outcome.began >= since and outcome.failure:
+            # The next `refresh` comes in its turn, because the tracker may be overloaded.
+            is_over = not self._watches and now > max(since, outcome.taken) + self._settings.timeout
+            why = f"to learn whether its issue is still open: {outcome.failure}"
+            if is_over:
+                return Verdict("unlandable", f"it has passed, but has waited in vain {why}")
+            return Verdict("held", f"{PASSED} {why}")
+        if outcome.began >= since and now <= outcome.taken + RECENT_S:
+            return None
+        self._versions.wanted = max(self._versions.wanted, since, outcome.began + 0.001)
+        return Verdict("held", f"{PASSED} for `refresh`")
 
     def tell(self) -> None:
         """Name what the current version skips or warns of, unless the one before has too."""
@@ -97,18 +144,18 @@ class LiveBacklog:
         while not self._versions.is_settled:
             time.sleep(AGREE_S / 10)
             self._versions.poll()
-        self._share(board, self._stored(board, is_first=True))
+        self._share(board, is_first=True)
 
     def follow(self, board: CrewBoard) -> bool:
         """Take a new version in, if there is one. Return whether there was."""
         self._is_shared &= not self._versions.poll()
         if self._branch.remote:  # The same list as before may correct what another host has added.
-            self._is_shared &= self._checked == self._versions.checked
+            self._is_shared &= self._outcome.began == self._versions.checked
         if self._is_shared:
-            self._checked = self._versions.checked
+            self._take_outcome()
             return False
         try:
-            self._share(board, self._stored(board, is_first=False))
+            self._share(board, is_first=False)
         except (MeshError, TimeoutError) as error:
             if not is_passing(error):
                 raise
@@ -135,23 +182,59 @@ class LiveBacklog:
             self.tell()
         return stored
 
-    def _share(self, board: CrewBoard, stored: Mapping[str, Item]) -> None:
-        crew = board.names.crew
+    def _share(self, board: CrewBoard, *, is_first: bool) -> None:
+        crew, stored = board.names.crew, self._stored(board, is_first=is_first)
+        edits, items = self._merge(board, stored)
+        if is_first or not all(item.is_removed for item in items):
+            # What is stored now counts as seen before any landing that this host does not know.
+            with contextlib.suppress(*[Unreachable] * is_first):  # The run has just reached it.
+                self._history.fetch()
+            stored = self._stored(board, is_first=is_first)
+            edits, items = self._merge(board, stored)
+        board.put(ITEMS, items)
+        every = {**stored, **{item.id: item for item in items}}
+        self._remembered = {id: it.request for id, it in every.items() if it.request is not None}
         with self._home.changing() as memory:
-            read = memory.read.get(crew) if stored else None
-            if not self._branch.remote:
-                # No other host can run this branch, so the file alone counts.
-                read = dict.fromkeys(stored, "") | (read or {})
-            file, is_read = self.current, not self._said["errors"]
-            is_fetched = bool(self._settings.refresh) and is_read and not self._versions.is_failing
-            edits = merge_edits(
-                file.items, stored, read, is_fetched=is_fetched, closed=file.closed,
-                unlisted=file.unlisted,
-            )  # fmt: skip
-            board.put(ITEMS, edits.items)
-            memory.read[crew] = edits.read
-        self._is_shared, self._checked = True, self._versions.checked
+            memory.read[crew], memory.requests[crew] = edits.read, self._remembered
+            memory.files[self._settings.backlog] = self._place
+        self._is_shared, self._is_replaced = True, False
+        self._take_outcome()
         self._say("edits", {it: it for it in edits.notices})
+
+    def _merge(self, board: CrewBoard, stored: Mapping[str, Item]) -> tuple[Edits, list[Item]]:
+        """Return the merge of the current version into the crew's items, and what to write."""
+        file, read = self.current, self._home.read().read.get(board.names.crew) if stored else None
+        if not self._branch.remote:
+            # No other host can run this branch, so the file alone counts.
+            read = dict.fromkeys(stored, "") | (read or {})
+        edits = merge_edits(
+            file.items, stored, read, is_fetched=self._is_fetched, closed=file.closed,
+            kept=file.signs, unlisted=file.unlisted,
+        )  # fmt: skip
+        return edits, self._requests(stored, board.all(ORDERS, list[Order])).added_to(edits.items)
+
+    def _requests(self, stored: Mapping[str, Item], orders: Mapping[str, list[Order]]) -> Requests:
+        self._history.look(self._versions.latest)
+        return Requests(
+            self.current, self._history, stored, orders, self._remembered, self._is_fetched,
+            self._is_replaced,
+        )  # fmt: skip
+
+    @property
+    def _failure(self) -> str:
+        """Why the current version may not be what the tracker has, or ""."""
+        failure = self._versions.failure and f"`refresh` has failed: {self._versions.failure}"
+        return failure or next(iter(self._said.get("errors", ())), "")
+
+    @property
+    def _is_fetched(self) -> bool:
+        return bool(self._settings.refresh) and not self._failure
+
+    def _take_outcome(self) -> None:
+        earlier, began = self._outcome, self._versions.checked
+        if began != earlier.began:
+            taken = earlier.taken if earlier.failure and self._failure else time.monotonic()
+            self._outcome = _Outcome(began, taken, self._failure)
 
     def _recent(self) -> bytes | None:
         with contextlib.suppress(OSError):
@@ -174,6 +257,11 @@ class LiveBacklog:
         if isinstance(latest := self._versions.latest, str):
             raise CrewError(latest)
         return read_backlog(self._file, latest, self._settings.items, known)
+
+    def _read_earlier(self, version: bytes) -> Backlog:
+        return read_backlog(
+            self._file, version, self._settings.items, Known((), {}, self._landed())
+        )
 
     def _landed(self) -> dict[str, dict[str, str]]:
         landings = self._branch.landings

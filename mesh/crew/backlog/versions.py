@@ -33,7 +33,7 @@ class Versions:
         latest: The bytes of the latest version, or why it cannot be read.
         checked: When the last `refresh` began of which `latest` has the outcome, even a failure.
         wanted: A `refresh` is due unless one has begun since this time. Any thread may raise it.
-        is_failing: Whether the last `refresh` has failed.
+        failure: Why the last `refresh` has failed, or "".
 
     Raises:
         CrewError: The first `refresh` has failed, and no version is `known`.
@@ -64,7 +64,7 @@ class Versions:
         self.checked = self.wanted = self._began = float("-inf")
         self._thread = ThreadPoolExecutor(1, "crew-refresh")
         self._running: Future[str] | None = None
-        self.is_failing = bool(failure)
+        self.failure = failure
 
     @property
     def is_settled(self) -> bool:
@@ -108,11 +108,11 @@ class Versions:
             self._spoilt = self._seen
         if self._seen in (self.latest, self._spoilt):
             self.checked = self._began
-        if failure and not self.is_failing:
+        if failure and not self.failure:
             self._warn(f"`refresh` has failed, so the backlog stays as it was: {failure}")
-        elif self.is_failing and not failure:
+        elif self.failure and not failure:
             self._warn("`refresh` works again")
-        self.is_failing = bool(failure)
+        self.failure = failure
 
     def _read(self) -> bytes | str:
         path = self._path

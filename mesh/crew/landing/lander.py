@@ -39,17 +39,17 @@ PLACES_LIMIT, NOTE_BYTES = 100, 400
 """How many of the queue's changes people are shown, and how much of each note."""
 NEVER = float("-inf")
 
-IsChecked = Callable[[float], bool]
-"""Returns whether the items are as the tracker has had them since a time, and else has it asked."""
+Objection = Callable[[float], Verdict | None]
+"""Returns None if the items are as the backlog has had them since a time, and else why not."""
 
 
 class Lander:
     """One host's thread, which keeps the queue or waits for its turn to."""
 
     def __init__(
-        self, host: Host, beacon: Beacon, is_checked: IsChecked, warn: Callable[[str], None]
+        self, host: Host, beacon: Beacon, objection: Objection, warn: Callable[[str], None]
     ) -> None:
-        self._host, self._beacon, self._is_checked, self._warn = host, beacon, is_checked, warn
+        self._host, self._beacon, self._objection, self._warn = host, beacon, objection, warn
         self._term: _Term | None = None
         self._said: set[str] = set()
         self._is_ending = False
@@ -89,7 +89,7 @@ class Lander:
             for notice in (it for each in hosts.values() for it in each.notices):
                 self._say(notice)
             if keeper(hosts) == beacon.name:
-                self._term = self._term or _Term(host, beacon, self._is_checked, self._say)
+                self._term = self._term or _Term(host, beacon, self._objection, self._say)
                 self._step(self._term)
             else:
                 self._resign()
@@ -128,9 +128,9 @@ class _Term:
     """The time for which this host keeps the queue."""
 
     def __init__(
-        self, host: Host, beacon: Beacon, is_checked: IsChecked, warn: Callable[[str], None]
+        self, host: Host, beacon: Beacon, objection: Objection, warn: Callable[[str], None]
     ) -> None:
-        self._host, self._beacon, self._is_checked, self._warn = host, beacon, is_checked, warn
+        self._host, self._beacon, self._objection, self._warn = host, beacon, objection, warn
         self._queue, self._proposer = Queue(), Proposer(host)
         self._news: SimpleQueue[str | tuple[int, Verdict] | None] = SimpleQueue()
         self._unread: dict[str, None] = {}
@@ -369,8 +369,11 @@ class _Term:
                 self._queue.built(build, outcome)
 
     def _land(self, land: Land) -> None:
-        if land.id != BASE and not self._is_checked(self._ready_at[land.id]):
-            self._queue.hold(land.id, "it has passed, and waits for `refresh`", time.monotonic())
+        if land.id != BASE and (objection := self._objection(self._ready_at[land.id])):
+            if objection.kind == "held":
+                self._queue.hold(land.id, objection.note, time.monotonic())
+            else:
+                self._answer(land.id, objection)
             return
         failing_since, self._failing_since = self._failing_since or time.monotonic(), None
         try:

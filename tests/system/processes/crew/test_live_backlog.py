@@ -73,3 +73,45 @@ def test_a_run_goes_on_with_a_recent_list_while_its_tracker_is_down(shop):
     [copy] = shop.top.glob(".git/mesh-crew/*.backlog")
     os.utime(copy, (0, 0))
     assert "may be out of date" in shop.start("run", "b.json").ends(2).stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("outage", ["exit 3", """echo '{"message": "Down"}' > b.json"""])
+def test_nothing_lands_while_the_tracker_cannot_say_that_its_issue_is_open(shop, outage):
+    issues = [{"number": it, "title": "A", "body": "Do."} for it in (1, 2)]
+    (shop.notes / "tracker").write_text(json.dumps(issues))
+    refresh = f'if [ -e "$NOTES/down" ]; then {outage}; else cat "$NOTES/tracker" > b.json; fi'
+    test = '[ -z "$MESH_ITEM" ] || touch "$NOTES/down"'
+    shop.configure({"ann": WRITES}, test=test, refresh=refresh, timeout=20)
+
+    items = shop.start("run", "b.json", "--json").ends(1).items
+
+    assert "whether its issue is still open" in items["1"]["note"]
+    assert shop.git("ls-tree", "--name-only", "crew/b").split() == ["README"]
+
+    (shop.notes / "down").unlink()
+    (shop.notes / "tracker").write_text(json.dumps(issues[1:]))
+    shop.configure({"ann": WRITES}, refresh=refresh)
+    shop.start("run", "b.json").ends()
+    assert shop.git("ls-tree", "--name-only", "crew/b").split() == ["2.txt", "README"]
+    assert sorted(item for _, item in shop.attempts) == ["1", "2"]
+
+
+@pytest.mark.slow
+def test_a_reopened_issue_gets_a_commit_of_its_own_and_a_skipped_one_fails_the_run(shop):
+    issue = {"number": 1, "title": "A", "body": "Do.", "stateReason": ""}
+    deferred = {"number": 2, "title": "B", "body": "", "state": "deferred"}
+    blocked = {"number": 3, "title": "C", "body": "", "blockedBy": [{"number": 9, "state": "OPEN"}]}
+    (shop.notes / "go").touch()
+    shop.configure({"ann": CODER})
+    shop.write({"b.json": json.dumps([issue, deferred])})
+    shop.start("run", "b.json").ends()
+
+    shop.write({"b.json": json.dumps([issue | {"stateReason": "REOPENED"}, deferred, blocked])})
+    run = shop.start("run", "b.json", "--json").ends(1)
+
+    assert (run.events[0]["landed"], run.items["1"]["stage"]) == (0, "landed")
+    assert [it["title"] for it in run.events[-1]["skipped"]] == ["C"]
+    assert "asked for again" in (shop.notes / "prompt-1").read_text()
+    assert "1 open item was skipped" in shop.start("run", "b.json").ends(1).stdout
+    assert shop.git("show", "crew/b:1.txt").split() == ["1", "1"]

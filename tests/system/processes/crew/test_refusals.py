@@ -71,7 +71,9 @@ def test_in_a_subfolder_the_tests_and_the_backlog_are_that_folders(shop):
 
     assert "b/api/broken" in shop.show("a")["diff"]
     shop.top = top / "web"
-    assert "has the same name as" in shop.run(*words).ends(2).stderr
+    run = shop.run("--agent", "touch fine", *words[2:]).ends()
+    assert (run.events[0]["branch"], run.items["a"]["stage"]) == ("crew/web-backlog", "landed")
+    assert "b/api/broken" in shop.show("backlog/a")["diff"]
 
 
 @pytest.mark.slow

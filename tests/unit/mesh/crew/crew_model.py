@@ -1,21 +1,28 @@
-"""A crew without I/O: the real `stages` and `roster`, in a world that a seed makes up.
+"""A crew without I/O: the real `stages`, `roster` and `requests`, in a world that a seed makes up.
 
 The world stands in for the mesh, git, the agents and the people. It keeps its own account of what
 has happened, and judges the rules by that alone. People give their orders at peers that lag, and
 an order takes a while to reach the hosts, so orders cross each other and the agents' questions.
+The items are issues, which are reopened, or only seem to be because a list has lacked them.
 """
 
+import json
 import random
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import PurePath
 
 from msgspec.structs import replace
 
 from mesh.crew import orders, stages
+from mesh.crew.backlog.drafts import Known
+from mesh.crew.backlog.edits import merge_edits
+from mesh.crew.backlog.reading import read_backlog
+from mesh.crew.backlog.requests import Requests
 from mesh.crew.errors import CrewError
 from mesh.crew.records import (
     Change,
     Checked,
-    Item,
     Order,
     Progress,
     Report,
@@ -87,6 +94,48 @@ class Account:
     landed: str = ""
     """The tree that has landed last."""
     reverted_at: float = 0.0
+    landed_at: float = 0.0
+    reopened_at: float = 0.0
+    unasked_since: float = 0.0
+    """When it was done and has returned in a list that showed no new request, or 0."""
+
+
+class Tracker:
+    """The issues, and git's view of a list that is in no commit."""
+
+    is_committed, edited_at = False, 0.0
+
+    def __init__(self, world):
+        self.world = world
+        self.rows = {
+            id: {"id": id, "title": id, "body": "after: a\n0" if id == "c" else "0"} for id in "abc"
+        }
+        for id in self.rows:
+            self.change(id)
+
+    def change(self, id, **values):
+        updated = datetime.fromtimestamp(self.world.tick(), UTC).isoformat()
+        self.rows[id] |= {"updated_at": updated, **values}
+
+    def refresh(self, without=""):
+        world = self.world
+        text = json.dumps([row for id, row in self.rows.items() if id != without])
+        file = read_backlog(PurePath("issues.json"), text.encode(), "", Known(items=world.items))
+        edits = merge_edits(file.items, world.items, None, is_fetched=True, closed=file.closed)
+        requests = Requests(file, self, world.items, world.logs, is_fetched=True)
+        world.items = world.items | {it.id: it for it in requests.added_to(edits.items)}
+
+    def landed(self, id):
+        return self.world.commits.get(id, {})
+
+    def digests(self, id):
+        return [*self.landed(id)]
+
+    def has_lapsed(self, *_):
+        return False
+
+    def merged_at(self, *_):
+        return None
 
 
 class World:
@@ -95,14 +144,12 @@ class World:
         self.rules = Rules(
             chance.choice((1, 3)), chance.random() < 0.5, has_judge=chance.random() < 0.5
         )
-        self.items = {
-            id: Item(id, id, "0", ["a"] * (id == "c"), position)
-            for position, id in enumerate("abc")
-        }
-        self.accounts = {id: Account() for id in self.items}
-        self.logs = {id: [] for id in self.items}
+        self.accounts = {id: Account() for id in "abc"}
+        self.logs = {id: [] for id in self.accounts}
         self.board, self.runs, self.commits, self.reverted = {}, {}, {}, {}
         self.now, self.budget, self.spent, self.is_calm = 0.0, chance.choice((4, 1000)), 0, False
+        self.items, self.tracker = {}, Tracker(self)
+        self.tracker.refresh()
         self.hosts = [Host(self), Host(self)]
 
     def tick(self):
@@ -118,7 +165,8 @@ class World:
         return [it for it in self.accounts[id].orders if it.order.note]
 
     def wanted(self, id):
-        return self.items[id].text, frozenset(it.order.note for it in self.instructions(id))
+        notes = frozenset(it.order.note for it in self.instructions(id))
+        return self.items[id].text, notes, self.accounts[id].reopened_at
 
     def is_accepted(self, id, tree):
         return any(
@@ -137,7 +185,8 @@ class World:
     def needs_nothing(self, id):
         """Return whether a person has accepted an item's commits, and no work has come since."""
         account = self.accounts[id]
-        return id in self.commits and account.tree == account.landed and self.is_accepted(id, "")
+        has_no_work = account.tree in ("", account.landed)
+        return id in self.commits and has_no_work and self.is_accepted(id, "")
 
     @property
     def open_runs(self):
@@ -197,6 +246,11 @@ class World:
         if self.spent >= start.budget["usd"]:
             return lambda progress: stages.call_failed(progress, "work", "BudgetExceeded", "")
         self.judge_question(id)
+        is_ordered = any(
+            it.at > account.unasked_since or (it.order.note and not it.is_closed)
+            for it in account.orders
+        )
+        assert is_ordered or not account.unasked_since, "landed work is paid for again"
         assert self.attempts_in(start) == account.attempts, "a recorded attempt is forgotten"
         is_follow_up = not start.tree and account.tree == account.landed
         assert start.tree == account.tree or is_follow_up, "paid work is lost"
@@ -265,7 +319,7 @@ class World:
             assert is_true, "a commit names an instruction that was not carried out"
             it.is_closed = True
         account.served.update(named)
-        account.landed = tree
+        account.landed, account.landed_at = tree, self.tick()
         earlier = {k: it for k, it in self.commits.get(id, {}).items() if k != item.text_digest}
         self.commits[id] = {item.text_digest: f"commit-{self.tick()}", **earlier}
         self.reverted.pop(id, None)
@@ -274,16 +328,20 @@ class World:
 
     def interfere(self):
         chance, id = self.random, self.random.choice([*self.items])
-        item, account = self.items[id], self.accounts[id]
+        account = self.accounts[id]
         match chance.choice(
-            ("accept", "accept", "revise", "edit", "revert", "crash", "fail", "raise")
+            ("accept", "accept", "revise", "edit", "revert", "crash", "fail", "raise", "return")
         ):
             case "accept" | "revise" as kind:
                 self.give(id, kind)
                 while chance.random() < 0.4:  # A colleague is looking at the same item.
                     self.give(id, chance.choice(("accept", "revise")))
             case "edit":
-                self.items[id] = replace(item, text=f"{self.tick()}")
+                self.tracker.change(id, body="after: a\n" * (id == "c") + f"{self.tick()}")
+                self.tracker.refresh()
+                account.unasked_since = 0.0
+            case "return":
+                self.leave_and_return(chance.choice([*self.commits, id]))
             case "revert" if len(self.commits.get(id, ())) == 1:
                 [commit] = self.commits.pop(id).values()
                 self.reverted[id], account.reverted_at = (commit, f"{self.tick()}"), self.now
@@ -294,6 +352,25 @@ class World:
             case "raise" | "crash" as kind:
                 self.budget += 4 * (kind == "raise")
                 self.hosts[chance.randrange(2)] = Host(self)
+
+    def leave_and_return(self, id):
+        account, tracker, item = self.accounts[id], self.tracker, self.items[id]
+        is_done = self.is_done(id) or self.needs_nothing(id)
+        why = self.random.choice(("wrong list", "label", "reopened", "listed as closed"))
+        if id in self.commits and not is_done:
+            why = "wrong list"
+        if why == "listed as closed":
+            tracker.change(id, state="closed")
+        tracker.refresh(without=id * (why != "listed as closed"))
+        if why != "wrong list":
+            tracker.change(id, state="open")
+        tracker.refresh()
+        if is_done:
+            account.unasked_since = self.tick() * (why != "listed as closed")
+            if why in ("reopened", "listed as closed"):
+                account.reopened_at = self.now
+        is_same = self.items[id].text_digest == item.text_digest
+        assert is_same or why != "wrong list", "a wrong list has made a new request"
 
     def give(self, id, kind):
         shown, seen = self.random.choice(self.hosts).shown(id), [*self.logs[id]]
@@ -338,6 +415,10 @@ class World:
             shown, has_landed = host.shown(id), self.is_done(id)
             has_landed |= shown.stage == "landed" and self.needs_nothing(id)
             assert (shown.stage == "landed") == has_landed
+            account = self.accounts[id]
+            settled = [it.at for it in account.orders if not (it.order.note or it.order.tree)]
+            is_present = max([account.landed_at, *settled]) >= account.reopened_at
+            assert is_present or not has_landed, "an earlier request's landing counts"
             is_blocked = any(host.shown(each).stage != "landed" for each in item.after)
             is_explained = shown.note if shown.stage == "needs-person" else host.roster.halted
             assert has_landed or is_blocked or is_explained, "the run does not say why it has ended"

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesh.crew import stages
+from mesh.crew.backlog.requests import Requests
 from mesh.crew.records import Order, Progress, Report
 from mesh.crew.roster import Roster
 from tests.unit.mesh.crew.crew_model import World
@@ -43,6 +44,18 @@ def an_accepted_commit_names_every_instruction(monkeypatch):
     monkeypatch.setattr(Progress, "lacks", lambda *_: False)
 
 
+def an_issue_that_returns_has_landed(monkeypatch):
+    monkeypatch.setattr(Requests, "_doubt", lambda *_: "")
+
+
+def an_issue_that_returns_is_new_work(monkeypatch):
+    monkeypatch.setattr(Requests, "_is_new", lambda _, seen, signs: signs.updated > seen.updated)
+
+
+def a_persons_word_settles_later_requests_too(monkeypatch):
+    monkeypatch.setattr(Requests, "_is_settled", lambda *_: False)
+
+
 def partial_work_counts_as_done(monkeypatch):
     worked = stages.worked
 
@@ -70,6 +83,9 @@ def a_workflows_result_is_not_read(monkeypatch):
         the_latest_order_wins_whatever_it_has_seen,
         an_answer_fits_each_question_with_the_same_words,
         an_accepted_commit_names_every_instruction,
+        an_issue_that_returns_has_landed,
+        an_issue_that_returns_is_new_work,
+        a_persons_word_settles_later_requests_too,
         partial_work_counts_as_done,
         a_workflows_result_is_not_read,
     ],
