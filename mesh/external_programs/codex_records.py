@@ -1,17 +1,12 @@
-"""Reads Codex's settings and sessions, because its events do not say which model it uses."""
+"""Finds out which model Codex uses, because its events do not say."""
 
 import contextlib
 import json
-import tomllib
 from collections.abc import Mapping, Sequence
-from functools import reduce
-from itertools import pairwise
-from operator import getitem
 from pathlib import Path
 from typing import Any
 
 from mesh.external_programs.sandbox import accounts
-from mesh.external_programs.sandbox.toolchains import text_of
 
 LINE_BYTES = 1024 * 1024
 """A longer line is no record of a request."""
@@ -20,26 +15,7 @@ _IDENTITY = ("thread_id", "response_id", "thread_token_usage")
 
 def configured_model(env: Mapping[str, str], words: Sequence[str]) -> str:
     """Return the model that Codex's options or the user's settings name, or ""."""
-    return str(setting("model", env, words) or "")
-
-
-def setting(
-    name: str, env: Mapping[str, str], words: Sequence[str], projects: Sequence[str] = ()
-) -> Any:
-    """Return a setting by its dotted name, or None. `projects` are files' texts, nearest first."""
-    folder, profile, given = accounts.CODEX.folders[0].outside(env), "", list[str]()
-    parts = [part for word in words for part in word.split("=", word.startswith("--"))]
-    for flag, value in pairwise(parts):
-        if flag in ("-p", "--profile"):
-            profile = text_of(folder / f"{value}.config.toml")
-        elif flag in ("-c", "--config"):
-            key, _, text = value.partition("=")
-            # A value that is no TOML counts as a text.
-            given = [value, f"{key} = {json.dumps(text.strip())}", *given]
-    for text in (*given, *projects, profile, text_of(folder / "config.toml")):
-        with contextlib.suppress(ValueError, KeyError, TypeError):
-            return reduce(getitem, name.split("."), tomllib.loads(text))
-    return None
+    return str(accounts.codex_setting("model", env, words) or "")
 
 
 def requests_in(folder: Path) -> list[Any]:

@@ -4,13 +4,19 @@ Inside the sandbox, an agent finds these in their usual places, but not its earl
 Files of settings are copies, because the agents rewrite them.
 """
 
+import contextlib
 import json
 import re
+import tomllib
 from collections.abc import Callable, Mapping, Sequence
+from functools import reduce
+from itertools import pairwise
+from operator import getitem
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from mesh.external_programs.sandbox.access import matching
+from mesh.external_programs.sandbox.toolchains import text_of
 
 _NAMED = re.compile(r"""(?:env_key|_env_var)\s*=\s*["'](\w+)|\{env:(\w+)\}|\$\{?(\w+)""")
 """How a file of settings refers to a variable."""
@@ -157,3 +163,25 @@ OPENCODE = Account(
        ("opencode.json", "opencode.jsonc", "plugin", "plugins", "tool", "tools"))),
     reads=[Path(__file__).parents[1] / "opencode_plugin.js"],
 )  # fmt: skip
+
+
+def codex_setting(
+    name: str, env: Mapping[str, str], words: Sequence[str], projects: Sequence[str] = ()
+) -> Any:
+    """Return a setting of Codex by its dotted name, or None.
+
+    `projects` are the texts of a project's settings, the nearest first.
+    """
+    folder, profile, given = CODEX.folders[0].outside(env), "", list[str]()
+    parts = [part for word in words for part in word.split("=", word.startswith("--"))]
+    for flag, value in pairwise(parts):
+        if flag in ("-p", "--profile"):
+            profile = text_of(folder / f"{value}.config.toml")
+        elif flag in ("-c", "--config"):
+            key, _, text = value.partition("=")
+            # A value that is no TOML counts as a text.
+            given = [value, f"{key} = {json.dumps(text.strip())}", *given]
+    for text in (*given, *projects, profile, text_of(folder / "config.toml")):
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            return reduce(getitem, name.split("."), tomllib.loads(text))
+    return None

@@ -14,7 +14,6 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from mesh.external_programs import codex_records
 from mesh.external_programs.sandbox import accounts, bubblewrap
 from mesh.external_programs.sandbox.toolchains import text_of
 
@@ -72,7 +71,7 @@ def fit_codex(start: Start) -> list[str]:
     if is_confined:
         name = "sandbox_workspace_write.network_access"
         projects = start.settings(accounts.CODEX, "config.toml")[1:]
-        is_open = codex_records.setting(name, env, words, projects[::-1]) is True
+        is_open = accounts.codex_setting(name, env, words, projects[::-1]) is True
         network = f"permissions.stigmesh.network.enabled={json.dumps(is_open)}"
         if not failure(options := [*_ONLY_THE_NETWORK, "-c", network]):
             at = words.index("--sandbox")

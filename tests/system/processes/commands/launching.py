@@ -1,19 +1,9 @@
-"""Starts `mesh offer` and `mesh lock`, and the programs that drive real coding agents."""
+"""Starts `mesh offer` and `mesh lock`."""
 
 import contextlib
-import json
-import os
-import shutil
-import subprocess
-import sys
 
-import pytest
-
-from tests.support.paths import ROOT
 from tests.support.processes.fleet import first_line
 from tests.support.processes.rig import start_cli
-
-APART = ("unshare", "-rnp", "--fork", "--kill-child", "--mount-proc")
 
 
 @contextlib.contextmanager
@@ -36,15 +26,3 @@ def offered(mesh, skill, *words, command, token="", **how):
     with launched("offer", folder, skill, "--json", *words, command=command, **how) as process:
         process.peer = first_line(process)["peer"]
         yield process
-
-
-def run_apart(module, *words, needs, home):
-    """Run a module in a namespace with loopback only, and return the JSON that it prints."""
-    if missing := [name for name in (*needs, "ip", APART[0]) if not shutil.which(name)]:
-        pytest.skip(f"it needs {', '.join(missing)} on the PATH")
-    # The agents get none of this user's accounts and settings.
-    env = {"PATH": os.environ["PATH"], "HOME": str(home), "PYTHONPATH": str(ROOT)}
-    command = [*APART, sys.executable, "-m", module.__name__, *words, str(home)]
-    ran = subprocess.run(command, env=env, cwd=ROOT, capture_output=True, text=True, timeout=600)
-    assert ran.returncode == 0, ran.stderr
-    return json.loads(ran.stdout)

@@ -3,13 +3,13 @@
 import pytest
 
 from mesh.models.tariffs import CACHE_READ, INPUT, OUTPUT, given_tariff, list_tariff
+from tests.support.processes.apart import run_apart
 from tests.system.processes.commands import (
     confined_coder,
     scripted_coder,
     scripted_crew,
     scripted_taker,
 )
-from tests.system.processes.commands.launching import run_apart
 from tests.system.processes.commands.scripted_coder import (
     ANSWER,
     CACHED,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.processes.commands.launching import APART, run_apart
+from tests.support.processes.apart import APART, run_apart
 from tests.system.processes.crew import tracker_lines
 
 GITEA = os.environ.get("MESH_GITEA") or shutil.which("gitea")
