@@ -63,7 +63,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine, crew: str
     certificates = Certificates(folder, decisions)
 
     def page(path: str, under: str = "") -> ui.page:
-        """Declares a page. One that is not a section's own names the section that it is `under`."""
+        """Declares a page. For a subpage, `under` is the path of the section that it belongs to."""
 
         async def check_access(request: Request) -> None:
             caller: Caller | None = request.scope[CALLER]

@@ -19,7 +19,7 @@ class BlockingClient:
         self._clients: list[Client] = []
 
     async def run(self, work: Callable[[Client], T]) -> T:
-        """Returns what `work` returns. If this is cancelled before `work` begins, it never does."""
+        """Runs `work` with the client in its thread. If cancelled first, `work` never starts."""
         self._thread, clients = self._thread or ThreadPoolExecutor(1, "mesh-ui"), self._clients
 
         def connected() -> T:

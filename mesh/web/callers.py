@@ -17,9 +17,9 @@ from mesh.local.errors import Unauthorized
 from mesh.local.grants import Grant
 
 SESSIONS_LIMIT = 10_000
-"""Tokens that browsers are signed in with. The one that was used longest ago makes room."""
+"""The most tokens that browsers can be signed in with. The least recently used is evicted first."""
 TABS_LIMIT = 64
-"""The pages of one token that the server keeps at once."""
+"""The most tabs that the server keeps for one token."""
 GROUPS = {
     "Swarm": {
         "Map": "/map", "Agents": "/agents", "Reactions": "/reactions", "Topics": "/topics",
@@ -31,7 +31,7 @@ GROUPS = {
     },
     "System": {"Activity": "/activity", "Mesh": "/mesh"},
 }  # fmt: skip
-"""The tabs, with the path of each section by its name."""
+"""The groups of the navigation bar, each with the path of its sections by their name."""
 SECTIONS = {name: path for group in GROUPS.values() for name, path in group.items()}
 OWN_SECTIONS = ("Runs", "Skills", "Questions", "Actors")
 """The sections in which the peer selects what belongs to a caller."""
@@ -53,7 +53,7 @@ def sections_for(grant: Grant | None) -> dict[str, str]:
 
 
 def groups_for(grant: Grant | None) -> dict[str, dict[str, str]]:
-    """Returns the same sections by their group. A group without any is left out."""
+    """Returns the sections that a viewer may open, by group. Empty groups are left out."""
     allowed = sections_for(grant)
     groups = {
         title: {name: path for name, path in group.items() if name in allowed}
@@ -107,7 +107,7 @@ class Callers:
             return Caller(self._pool, token, client.grant)
 
     def sign_in(self, token: str) -> str:
-        """Returns the cookie for a token that was checked. One token takes only one place."""
+        """Returns the session cookie for a checked token. Each token has only one session."""
         cookie = hmac.digest(self._key, token.encode(), "sha256").hex()
         self._sessions[cookie] = self._sessions.pop(cookie, token)
         if len(self._sessions) > SESSIONS_LIMIT:

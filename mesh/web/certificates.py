@@ -19,12 +19,12 @@ from protocols.voting.certificate import CertificateRefused
 KEPT_LIMIT = 1_000
 FILE_LIMIT = 16 * 1024 * 1024
 NAME_DIGITS = 16
-"""Of a ballot's id, as files are called."""
+"""How many hexadecimal digits of a ballot's id are in the name of its certificate's file."""
 ASK_S = 0.5
 
 
 class Certificate(msgspec.Struct):
-    """One as it was found, in a file or at a peer; `proven` once it has been verified."""
+    """A certificate from a file or a peer. `proven` has its contents once it is verified."""
 
     name: str
     decided: float
@@ -33,7 +33,7 @@ class Certificate(msgspec.Struct):
     proven: dict[str, Any] = {}
 
     def data(self) -> bytes:
-        """Its bytes; none where its file is gone."""
+        """Return the certificate's bytes, or no bytes if its file is gone."""
         if isinstance(self.source, bytes):
             return self.source
         with contextlib.suppress(OSError), self.source.open("rb") as file:
@@ -42,7 +42,7 @@ class Certificate(msgspec.Struct):
 
 
 class Certificates:
-    """Shared by all viewers. Its methods wait for peers and compute: call them in a thread."""
+    """The cache of certificates that all viewers share. Its methods block, so use a thread."""
 
     def __init__(self, folder: MeshFolder, kept: Path) -> None:
         self._folder = folder
@@ -51,7 +51,10 @@ class Certificates:
         self._lock = threading.Lock()
 
     def newest(self, electors: Collection[str]) -> tuple[list[Certificate], bool]:
-        """All that are known, and whether any of the `electors` (ids) has answered here."""
+        """Return the known certificates, newest first, and whether a local elector answered.
+
+        `electors` has the ids of the peers to ask.
+        """
         with self._lock:
             found, is_heard = self._found, False
             for entry in self._folder.peers():
@@ -75,7 +78,7 @@ class Certificates:
             )
 
     def verified(self, certificate: Certificate, names: Names) -> dict[str, Any]:
-        """What it proves by the mesh's public root key alone, as `mesh verify` has it."""
+        """Verify a certificate with only the public root key, as `mesh verify` does."""
         root = load_key(self._folder.root_public, "root-public")
         try:
             proven = read_decision(certificate.data(), root, lambda peer: names.of(text_id(peer)))

@@ -15,11 +15,11 @@ from mesh.web.wording import amounts, compact, counted, error_of, line, literal
 
 INDENT_LIMIT = 6
 Said = tuple[str, bool]
-"""What became of a score, and whether it counts for an agent."""
+"""The message about a viewer's score, and whether the score counts for an agent."""
 
 
 def url_of(node: Row) -> str:
-    """Returns where the entry, topic or run of a node is shown."""
+    """Returns the URL of the page that shows a node's entry, topic or run."""
     if node["kind"] == "entry":
         return f"/blackboard?{urlencode({'prefix': node['name']})}"
     if node["kind"] == "pending":

@@ -20,12 +20,13 @@ class Conversation(Rows):
         super().__init__(label)
         self._has_markdown = has_markdown
         self._html: dict[tuple[str, bool], str] = {}
-        """Of the answers that are shown, so that a new word renders only its own answer."""
+        """The HTML of the answers that are shown. It is cached, so that a new word renders only its
+        own answer again."""
         self.classes("conversation").props("grid hide-header")
         self.add_slot("item", asset("message.html"))
 
     def show(self, messages: Iterable[Mapping[str, Any]], last: int = 0) -> None:
-        """Shows messages in any form that `messages_of` reads, or only the `last` so many.
+        """Shows messages in any form that `messages_of` reads. `last` limits them to the newest.
 
         A message may also have a ``note``, an ``href`` within this site for that note, a ``time``,
         a ``tone`` and ``is_growing``.
@@ -65,7 +66,7 @@ class Conversation(Rows):
 
 
 def _drawn(part: Part, tools: dict[str, str]) -> dict[str, str]:
-    """Notes the name of each call in `tools`, because its result has only the call's id."""
+    """Returns the data that draws a part. `tools` collects each call's name for its result."""
     kind = part["type"]
     if kind == TOOL_CALL:
         tools[part["id"]] = part["name"]

@@ -11,11 +11,11 @@ FURTHER_PAGE = 200
 REQUESTS_LIMIT = 5
 Cursor = tuple[int, str]
 Ask = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
-"""Asks the verb ``tasks`` for at most so many tasks of a selection."""
+"""A function that sends the request ``tasks`` with a limit and a selection."""
 
 
 class Found(NamedTuple):
-    """One page.
+    """One page of the runs that a search has found.
 
     Attributes:
         following: Where the next page begins, or None if this is the last.

@@ -1,4 +1,4 @@
-"""What the mesh could not tell while a view was read, so that unknown is never shown as empty.
+"""Tracks the peers and partitions that did not answer, so missing data is never shown as empty.
 
 `Viewer` opens a `Gaps` for each reading, and every answer passes through `note`. A view therefore
 need not look for gaps: it only words its empty lists with `unless_unknown`, which `Table` does by
@@ -36,7 +36,7 @@ _current = ContextVar[Gaps]("gaps")
 
 @contextmanager
 def collected() -> Iterator[Gaps]:
-    """Collect the gaps of what is read within, also by the tasks and threads that it starts."""
+    """Collect the gaps of all answers in the `with` block, and in its tasks and threads."""
     token = _current.set(gaps := Gaps())
     try:
         yield gaps
@@ -45,7 +45,7 @@ def collected() -> Iterator[Gaps]:
 
 
 def note(answer: Any, verb: str = "") -> None:
-    """Take any answer of a peer."""
+    """Record the silent peers and partitions that a peer's answer names, if it names any."""
     key = "missing" if verb in LIST_MISSING else "unavailable"
     if isinstance(answer, dict) and (key in answer or "silent" in answer):
         gaps = _current.get(Gaps())
@@ -61,7 +61,7 @@ def are_any() -> bool:
 
 
 def unless_unknown(empty: str) -> str:
-    """Return what is said of an empty list, unless that list may only seem to be empty."""
+    """Return the text `empty` for an empty list, or `UNKNOWN` if this reading had a gap."""
     return UNKNOWN if empty and are_any() else empty
 
 

@@ -1,4 +1,4 @@
-"""Who is let in: no other site, and nobody without a token.
+"""Admits requests to the web UI: none from another site, and none without a token.
 
 All that changes the mesh comes over the page's socket, which a browser opens with its `Origin`.
 
@@ -45,7 +45,7 @@ OTHER_SITE = "Requests from other sites are refused. A proxy has to pass the Hos
 
 
 class Guard:
-    """An ASGI application in front of another, with the operator's `token`."""
+    """ASGI middleware that admits only the operator's `token` and the mesh's access tokens."""
 
     def __init__(self, app: ASGIApp, token: str, callers: Callers) -> None:
         assert token, "an empty token would admit everybody"
@@ -57,7 +57,7 @@ class Guard:
         self._cookie, self._proof = f"mesh-ui-{digest[:8]}", digest[8:]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Passes a request on, or answers it."""
+        """Passes an admitted request on to the application, and answers any other itself."""
 
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -120,7 +120,7 @@ class Guard:
 
 
 def _is_from_another_site(request: HTTPConnection) -> bool:
-    """A link that somebody follows is no such request: it only opens a view."""
+    """Returns whether another site sent a request. A followed link only opens a view, so is not."""
     headers = request.headers
     if "origin" in headers:
         return headers["origin"].partition("://")[2] != headers.get("host")

@@ -28,7 +28,8 @@ WIDTHS = {"agent": (128, 240), "prefix": (108, 240), "topic": (116, 240), "vote"
 """The least and the greatest width of a card, in pixels."""
 CHARACTER, MARGINS, GAP, HEADING = 7, 46, 6, 26
 COLUMN_LIMIT = 10
-"""A box with more cards has several columns. A map runs out of width sooner than of height."""
+"""The most cards in a column of a box. It is high, because a map runs out of width sooner than of
+height."""
 NAMED_LIMIT = 8
 """How many arrows of one kind the details of a card name."""
 ROLES = {
@@ -38,7 +39,8 @@ ROLES = {
     ("calls", "source"): "Calls", ("calls", "target"): "Called by",
     ("polls", "source"): "Gets votes from", ("polls", "target"): "Votes for",
 }  # fmt: skip
-"""What the other end of an arrow is to a node, by its verb and by the end at which the node is."""
+"""The label for the other end of an arrow, by the arrow's verb and by the end at which the node
+is."""
 
 
 def url_of(node_id: str) -> str:
@@ -50,7 +52,7 @@ def url_of(node_id: str) -> str:
 
 
 def name_of(node_id: str) -> str:
-    """Return what people call a node."""
+    """Return the display name of a node."""
     return "other prefixes" if node_id == f"prefix:{OTHER_PREFIXES}" else node_id.partition(":")[2]
 
 

@@ -21,7 +21,8 @@ from markdown_it.rules_inline import StateInline
 from markdown_it.token import Token
 
 LIVE = re.compile(r"https?://[^/\\]|mailto:", re.IGNORECASE)
-"""An address within this site is not among them, because it would open with the reader's rights."""
+"""Matches the addresses that become clickable links. An address within this site does not, because
+it would open with the reader's rights."""
 UNFINISHED_LINK = re.compile(r"!?\[([^\[\]\n]*)\]\([^()\s]*\Z")
 NO_EMPHASIS = re.compile(
     r"(?<=[A-Za-z0-9)\]])(?:\*(?=[A-Za-z0-9(\[]|[-.]\d)|\*\*(?=-?\d))|(?<=\d)\*\*(?=\()|_{2,}"
@@ -97,14 +98,14 @@ _PARSER.add_render_rule("image", _image)
 
 
 def rendered(text: str, *, is_growing: bool = False) -> str:
-    """Returns the HTML of an answer. One that `is_growing` may end in the middle of any markup."""
+    """Returns the HTML of an answer. With `is_growing`, it may end in the middle of any markup."""
     if _is_json(text):
         return f"<pre>{html.escape(text)}</pre>"
     return str(_PARSER.render(_completed(text) if is_growing else text))
 
 
 def _is_json(text: str) -> bool:
-    """Markdown would drop the indentation and the backslashes of a structured answer."""
+    """Returns whether an answer is JSON, whose indentation and backslashes Markdown would drop."""
     try:
         return text.lstrip().startswith(("{", "[")) and json.loads(text) is not None
     except (ValueError, RecursionError):

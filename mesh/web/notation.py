@@ -1,4 +1,4 @@
-"""Values as the text that a person edits, and back, without a loss in either direction.
+"""Converts values to the text that a person edits, and back, without loss in either direction.
 
 The notation is JSON with the words ``NaN``, ``Infinity`` and ``-Infinity``. Written as texts, as
 they are elsewhere, those numbers would come back as texts.
@@ -12,7 +12,7 @@ from typing import Any
 from mesh.local.parsing import texts
 
 WHOLE_LIMIT = 2**64
-"""No whole number of this size can travel."""
+"""Whole numbers of this size or more cannot be sent."""
 _UNTYPABLE = re.compile(r"[\0-\x08\x0b-\x1f]")
 
 
@@ -29,7 +29,7 @@ def read(text: str, *, is_whole: bool = False) -> Any:
     """Return the value of a text. With `is_whole`, a number such as ``1e3`` is an integer.
 
     Raises:
-        ValueError: It is no value, or has a number that would be rounded.
+        ValueError: The text is not a valid value, or has a number that would be rounded.
     """
     value = texts.parse_json(text, _decoder)
     if is_whole and isinstance(value, float) and (whole := _whole(Decimal(text))) is not None:

@@ -20,7 +20,7 @@ Row = dict[str, Any]
 
 
 class Offers:
-    """The actions of the holder of a token, or of the operator if `grant` is None.
+    """The actions that are offered to a token's holder, or to the operator if `grant` is None.
 
     Attributes:
         hosts: The peers that host each ``name@version``. A skill that waits for workers has none.

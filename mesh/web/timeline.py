@@ -1,4 +1,4 @@
-"""A run as lanes on one axis: who worked when, who waited, and what decided how long it took.
+"""Lays a run out as lanes on a time axis, which show work, waits and the critical path.
 
 A task's stretches are those of `mesh why`. While a call, a question or a sleep of its own is open
 it counts as waiting. The critical path is followed backwards from a task's end: the call or step
@@ -35,11 +35,11 @@ STEP_KINDS = {
     "receive": WAITING,
     "acquire": WAITING,
 }
-"""Those that have a lane."""
+"""The kinds of steps that get a lane, and whether each counts as working or as waiting."""
 FOLDED_FROM_S = 1.0
 """A gap in which nobody works is folded where it is longer than this, and than half of all work."""
 FOLD_SHARE = 0.12
-"""How wide a folded gap is, of the time of all work."""
+"""The width of a folded gap, as a share of the total working time."""
 TICK_STEPS_MS = (
     1, 2, 5, 10, 20, 50, 100, 200, 500,
     *(seconds * 1000 for seconds in (1, 2, 5, 10, 15, 30)),
@@ -49,13 +49,14 @@ TICK_STEPS_MS = (
 )  # fmt: skip
 """The round distances between two ticks of the axis."""
 GROUP = "#group"
-"""Stands for the place of an agent, a graph or a stopped request, which is no step."""
+"""The prefix that replaces a step's place in the key of a lane that is not a step: an agent, a
+graph or a stopped request."""
 _OPERATION = re.compile(r"(.*)#op([0-9]{1,4})", re.DOTALL)
 Span = tuple[float, float]
 
 
 class Stretch(msgspec.Struct):
-    """A part of a lane; seconds since 1970. `attempt` is 0 outside of attempts."""
+    """A segment of a lane, in seconds since 1970. `attempt` is 0 outside of attempts."""
 
     begin: float
     end: float
@@ -66,7 +67,7 @@ class Stretch(msgspec.Struct):
 
 
 class Lane(msgspec.Struct):
-    """A task, one of its steps, or the `kind` of operation or agent that an annotation names.
+    """One row of the timeline: a task, a step, or an operation or agent from an annotation.
 
     Its `tokens` and `usd` include those of the lanes below it in the same task.
     """
@@ -86,11 +87,11 @@ class Lane(msgspec.Struct):
     usd: float = 0
 
     def spent(self, *kinds: str) -> float:
-        """Seconds in stretches of these kinds."""
+        """Returns the total seconds of this lane's stretches of the given kinds."""
         return sum(each.end - each.begin for each in self.stretches if each.kind in kinds)
 
     def walk(self, closed: Collection[str] = (), depth: int = 0) -> Iterator[tuple["Lane", int]]:
-        """This lane and all below it with their depths, but for those below `closed` ones."""
+        """Yields this lane and those below it with their depths, except below `closed` lanes."""
         yield self, depth
         for lane in () if self.key in closed else self.below:
             yield from lane.walk(closed, depth + 1)
@@ -105,7 +106,7 @@ def tree_of(
     with_internal: bool = False,
     stopped: Sequence[Mapping[str, Any]] = (),
 ) -> Lane:
-    """The lanes of a run, from its `tasks` as `mesh why` has them and what their peers logged."""
+    """Builds a run's tree of lanes from its `tasks`, as ``why`` gives them, and its peers' logs."""
     children: dict[str, list[str]] = {}
     for key, task in tasks.items():
         if key != top:  # a task with a key may have been accepted for another run
@@ -142,7 +143,8 @@ class _Nesting:
         self._groups: dict[tuple[str, ...], Lane] = {}
         self._by_id: dict[int, list[Lane]] = {}
         self._offsets: dict[int, float] = {}
-        """What turns each attempt's clock into the leader's, by the step that arrived soonest."""
+        """For each attempt's clock, the offset to the leader's clock, estimated from the step that
+        arrived soonest."""
         for step in task["journal"]:
             for operation in step.get("operations", ()):
                 clock, reading = operation["clock"]
@@ -245,7 +247,10 @@ class _Nesting:
 
 
 def is_internal(step: Mapping[str, Any]) -> bool:
-    """Whether an integration has added a step. Outside a graph's nodes, only it reads the clock."""
+    """Whether an integration has added a step, rather than the user's code.
+
+    A reading of the clock in a graph, but outside its nodes, can only be the integration's.
+    """
     around = [each["kind"] for each in step.get("scope", ())]
     return bool(step.get("internal")) or (step["label"] == "now" and around[-1:] == [GRAPH])
 
@@ -346,7 +351,7 @@ def _mark_critical(lane: Lane) -> None:
 
 
 class Axis:
-    """Where on a line from 0 to 100 a time lies; `folds` are the gaps that it shortens."""
+    """Maps times to positions from 0 to 100. `folds` are the idle gaps that it shortens."""
 
     def __init__(self, root: Lane, is_folded: bool) -> None:
         lanes = [lane for lane, _ in root.walk()]
@@ -372,11 +377,11 @@ class Axis:
         self._places = [100 * place / places[-1] for place in places]
 
     def place(self, time: float) -> float:
-        """Of a time in seconds since 1970."""
+        """Returns the position on the axis of a time in seconds since 1970."""
         return round(_interpolated(time, self._times, self._places), 3)
 
     def ticks(self, most: int) -> dict[int, float]:
-        """The places of at most so many round times, by their milliseconds since the beginning."""
+        """Returns the positions of up to `most` round times, by their ms since the start."""
         least_ms, begin = 1000 * self._drawn_s / most, self._times[0]
         step = next((each for each in TICK_STEPS_MS if each >= least_ms), TICK_STEPS_MS[-1])
         ticks: dict[int, float] = {}

@@ -1,4 +1,4 @@
-"""Gives an edited value back the types that its form could show only as text."""
+"""Restores the types of an edited value, such as dates, that its form could show only as text."""
 
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -15,8 +15,8 @@ _TYPES = (Decimal, date, datetime, time, timedelta)
 def with_types_of(original: Any, edited: Any) -> Any:
     """Return `edited`, which a person has made from the plain form of `original`, with its types.
 
-    What was left alone is as it was. A text that was changed or added gets the type of its place,
-    if it can be read as one.
+    Unchanged parts keep their original values. A text that was changed or added gets the type of
+    its place, if it can be read as one.
     """
     if is_same(plain_value(original), edited):
         return original
@@ -44,7 +44,7 @@ def _mapping(original: dict[Any, Any], edited: dict[str, Any]) -> dict[Any, Any]
 
 
 def _items(original: list[Any], edited: list[Any]) -> list[Any]:
-    """An item that has only moved keeps its types. Any other is like the one in its place."""
+    """Return an edited list. A moved item keeps its types, and any other gets its position's."""
     spellings = [repr(plain_value(each)) for each in original]
     places = {spelling: at for at, spelling in enumerate(spellings)}
     result = []

@@ -12,7 +12,7 @@ from mesh.local.values.json_values import json_bytes
 
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000
-"""Characters of one value that go to the browser."""
+"""The most characters of one value that are sent to the browser."""
 ONE_LINE = 72
 """Data that is longer than this is indented."""
 _NOT_FINITE = re.compile(rb'"(?:NaN|-?Infinity)"')

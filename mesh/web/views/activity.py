@@ -18,7 +18,7 @@ from mesh.web.widgets import box, button, card, failed_url, remember, text
 from mesh.web.wording import amounts, counted
 
 LAG_S = 1.0
-"""How long after the end of a period all peers have written it."""
+"""How long after the end of a period all peers have logged its figures."""
 OTHER_HOSTS = (
     "These charts cover only the peers of this machine: the tasks that they lead, and what their "
     "workers spend. To see the rest, run “mesh ui” on the other hosts."
@@ -35,7 +35,7 @@ class Span(NamedTuple):
 
 
 class Series(NamedTuple):
-    """What one chart shows. `summary` words all of its values in a line."""
+    """The series of one chart. `summary` describes all of its values in one line."""
 
     title: str
     colour: str
@@ -95,7 +95,7 @@ SERIES = (
 
 
 class ActivityView:
-    """Takes the name of one of the `SPANS`."""
+    """The page with the charts of the mesh's activity. `span` is a key of `SPANS`."""
 
     def __init__(self, viewer: Viewer, span: str) -> None:
         self._viewer = viewer
@@ -139,7 +139,7 @@ class ActivityView:
             return list(intervals), [[*map(each.value, intervals.values())] for each in SERIES]
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the peers' event logs, and updates the charts."""
         span = self._span
         begins, columns = await asyncio.to_thread(self._values, self._activity)
         away = ", ".join(self._viewer.away)

@@ -1,4 +1,4 @@
-"""A chain: its bill, a drawing from left to right, and then each entry and run with its facts."""
+"""The page of a chain: its bill, a graph from left to right, and the details of each node."""
 
 import asyncio
 import time
@@ -47,7 +47,7 @@ SCORES = {"Right": 1, "Wrong": 0}
 
 
 class ChainView:
-    """Takes the arguments of `AsyncClient.trace`."""
+    """The page that traces a chain. `key` and `chain` are as for `AsyncClient.trace`."""
 
     def __init__(self, viewer: Viewer, key: str, chain: str) -> None:
         self._viewer = viewer
@@ -77,7 +77,7 @@ class ChainView:
             each.visible = False
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the chain's trace, and updates the graph and the details."""
         try:
             wanted = checked_id(self._wanted) if self._wanted or not self._key else ""
         except ValueError:

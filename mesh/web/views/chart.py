@@ -1,4 +1,4 @@
-"""A run's tree with its timeline, and the same as a table."""
+"""Draws a run's tree of tasks and steps as a timeline, or as a table."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,7 +12,7 @@ from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, 
 from mesh.web.wording import counted, duration
 
 LANES_SHOWN = 100
-"""At first, and so many more with each click."""
+"""How many lanes are shown at first, and how many more with each click."""
 ZOOM_LIMIT = 64
 TICKS = 8
 GRID_LINE = "transparent {at}%, var(--line) 0 calc({at}% + 1px), transparent 0"
@@ -28,10 +28,10 @@ ZOOM_BY_WHEEL = "(e) => { if (e.ctrlKey) { e.preventDefault(); emit(e.deltaY); }
 
 
 class Chart:
-    """Zooming widens the lanes, so that panning is scrolling: by touch, wheel or arrow keys."""
+    """The timeline of a run. Zooming widens the lanes, so panning is ordinary scrolling."""
 
     def __init__(self, select: Callable[[str, str], None], rebuild: Callable[[], None]) -> None:
-        """Takes two callbacks.
+        """Creates the empty chart.
 
         Args:
             select: Gets the task that the user selects, and its step's place or "".
@@ -69,7 +69,7 @@ class Chart:
         )  # fmt: skip
 
     def show(self, root: Lane, selected: str) -> None:
-        """Draws a run, with the lane of the key `selected` picked."""
+        """Draws a run, and highlights the lane whose key is `selected`."""
         self._root, self._selected = root, selected
         self._draw()
 

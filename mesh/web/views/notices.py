@@ -1,4 +1,4 @@
-"""What a person must not miss about a run: its undo steps, and the warnings of its workflows."""
+"""The notices on a run's page: that it is running its undo steps, and its workflows' warnings."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -9,7 +9,7 @@ WARNINGS_SHOWN = 50
 
 
 class Notices:
-    """Takes no room while there is nothing to say."""
+    """Shows a run's notices. It is hidden while there are none."""
 
     def __init__(self) -> None:
         self._undoing = text(classes="notice warn").props("role=status")
@@ -23,7 +23,7 @@ class Notices:
         self._warned.visible = False
 
     def show(self, top: dict[str, Any], tasks: Iterable[dict[str, Any]]) -> None:
-        """Take the top task of a run, and all its tasks."""
+        """Update the notices from the top task of a run and all its tasks."""
         state = top.get("ends_as")
         then = "begin again at another agent" if state == "accepted" else f"end as “{state}”"
         said = f"This run is running its undo steps, and will then {then}."

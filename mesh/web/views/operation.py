@@ -1,4 +1,4 @@
-"""A request to a model or a call of a tool, as a conversation."""
+"""Shows a request to a model, or a call of a tool, as a conversation."""
 
 from collections.abc import Sequence
 
@@ -15,7 +15,7 @@ MESSAGES_SHOWN = 6
 
 
 def facts_of(operation: Operation) -> dict[str, Cell | None]:
-    """Returns what is said of an operation above its messages."""
+    """Returns the facts that are shown above an operation's messages."""
     around = operation["scope"] if operation["kind"] == MODEL else operation["scope"][:-1]
     return {
         operation["kind"].capitalize(): operation["name"],
@@ -28,7 +28,7 @@ def facts_of(operation: Operation) -> dict[str, Cell | None]:
 
 
 class OperationMessages:
-    """Takes no room while no operation is picked."""
+    """Shows the messages of the selected operation. It is hidden while none is selected."""
 
     def __init__(self) -> None:
         self._input: list[Message] = []
@@ -44,7 +44,7 @@ class OperationMessages:
             self._call = Conversation("Call and result")
 
     def show(self, operation: Operation | None, of_step: Sequence[Operation]) -> None:
-        """Takes one of the operations of a step that was read by its place."""
+        """Shows an operation, or hides for None. `of_step` has all operations of its step."""
         self._all.visible = operation is not None and operation["kind"] != NODE
         if operation is None:
             return

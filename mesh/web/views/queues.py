@@ -10,7 +10,7 @@ from mesh.web.wording import line
 
 SHOWN = 50
 STATES = {"held": "running", "ready": "accepted", "blocked": "waiting"}
-"""Each state, and the state of a task whose colour it has."""
+"""For each state in a queue, the state of a task whose colour its badge has."""
 NOTHING = "No queues yet.\nDeclare one with “mesh queue add NAME”, and it appears here."
 
 
@@ -30,7 +30,7 @@ class QueuesView:
                     self._tasks = Table("Tasks", columns)
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the queues, and the tasks of the named one, and shows them."""
         queues = await self._viewer.ask("work.queues")
         rows: list[Row] = []
         for queue in [each for each in queues if self._name in ("", each["queue"])][:SHOWN]:

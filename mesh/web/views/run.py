@@ -1,4 +1,4 @@
-"""One run: its timeline, the task that is picked in it, what it spent, and its log."""
+"""The page of one run: its timeline, the selected task, its spending, and its log."""
 
 import asyncio
 import threading
@@ -26,19 +26,21 @@ from mesh.web.wording import amounts, counted, duration, line, tags_of, whole, w
 from protocols.tasks.parameters import STEPS_SHOWN
 
 TASKS_LIMIT = 1_000
-"""Of one run; those nearest to its top."""
+"""The most tasks of one run that are shown. Those nearest to its top are preferred."""
 QUESTIONS_TRIED = 16
 """How many open questions of a run are searched for one that the viewer may answer."""
 TASK_S = 0.005
-"""Between two listings, for each task of the run: a large one costs no more than a small one."""
+"""The pause between two listings, per task of the run, so that a large run causes no more load than
+a small one."""
 ENDED_S = 15.0
-"""How seldom a run is listed again in which all has ended."""
+"""The pause between two listings of a run whose tasks have all ended."""
 SLACK_S = 60.0
-"""Events are read from so long before a run to so long after it: the clocks of hosts differ."""
+"""Events are read from this long before a run until this long after it, because the clocks of hosts
+differ."""
 
 
 class RunView:
-    """Takes any task of the run, which is the one that is picked at first, and a step's place."""
+    """The page of the run that contains `task`. That task, and its step at `place`, is selected."""
 
     def __init__(self, viewer: Viewer, task: str, place: str) -> None:
         self._viewer = viewer
@@ -95,7 +97,7 @@ class RunView:
         return str(task["task"])
 
     async def read(self) -> float | None:
-        """See `viewer.Read`."""
+        """Reads the run's tasks and the selected one, and updates the page."""
         ask, now = self._viewer.ask, time.time()
         await self._viewer.read_offers()
         place, picked = self._place, await ask("why", task=self._selected)
@@ -201,7 +203,7 @@ class RunView:
         self._chart.show(root, lane_key(self._selected, self._place))
 
     async def read_events(self) -> float:
-        """Follows each `read`, apart from it: long files must not hold the first picture up."""
+        """Reads the event logs after each `read`, so that long files do not delay the page."""
         await self._listed.wait()
         self._listed.clear()
         if not sees_everything(self._viewer.grant):

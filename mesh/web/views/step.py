@@ -15,7 +15,7 @@ NO_STEPS = "Your token does not show the steps and child tasks of a run: that ne
 
 
 class StepCard:
-    """Takes no room while no step is picked."""
+    """Shows the details of the selected step. It is hidden while no step is selected."""
 
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
@@ -39,7 +39,7 @@ class StepCard:
         self._card.visible = False
 
     async def show(self, task: dict[str, Any], place: str) -> None:
-        """Takes a task as `mesh why` has it, and the place of its step, or "" for none."""
+        """Shows the step of a task at `place`, or hides the card if `place` is ""."""
         shown = (task["task"], place, task["attempts"], task["redriven"])
         place, number = operation_at(place)
         if place and shown != self._ended:

@@ -126,7 +126,7 @@ class _Drawing(
 
 
 class MapView:
-    """Takes the name of one of the `SPANS`."""
+    """The page with the map of the swarm. `span` is a key of `SPANS`."""
 
     def __init__(self, viewer: Viewer, span: str) -> None:
         with viewer.main.classes("map"):
@@ -148,7 +148,7 @@ class MapView:
         self._drawing.props["wanted"] = self._search.value or ""
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the map if that is due, and draws it."""
         if found := await self._period.read():
             swarm, self._covered.text = found
             kinds = [node.kind for node in swarm.nodes]
@@ -179,7 +179,7 @@ class AgentsView:
             self._covered = text(classes="muted")
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the map if that is due, and lists its agents."""
         if found := await self._period.read():
             swarm, self._covered.text = found
             rows = [_agent_row(node) for node in swarm.nodes if node.kind == "agent"]
@@ -212,7 +212,7 @@ class AgentView:
                 text("A record is kept for skills with bids, and covers all time.", "muted")
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the map if that is due, and shows the agent's figures and records."""
         if found := await self._period.read():
             swarm, self._covered.text = found
             unknown = Node("agent", self._name, trouble="no live peer hosts it")

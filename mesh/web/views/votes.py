@@ -26,7 +26,7 @@ def vote_cells(vote: dict[str, Any], *, is_linked: bool) -> tuple[Cell, Cell, Ce
 
 
 class VotesTable:
-    """Takes no room if the task has held no vote."""
+    """Lists the votes that a task has held. It is hidden if there are none."""
 
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
@@ -38,7 +38,7 @@ class VotesTable:
         self._all.visible = False
 
     async def show(self, task: dict[str, Any]) -> None:
-        """Takes a task as `mesh why` has it."""
+        """Reads and shows the votes of a task, as the request ``why`` describes it."""
         if task["task"] != self._shown[0] and self._pager.cursor is not None:
             self._pager.reset()
         places, first = places_of_votes(task), self._pager.cursor or 0
@@ -55,7 +55,7 @@ class VotesTable:
 
 
 class AnswersTable:
-    """Takes no room if the task has consulted no panel."""
+    """Lists the answers of the agents that a task has consulted. It is hidden if there are none."""
 
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
@@ -66,7 +66,7 @@ class AnswersTable:
         self._all.visible = False
 
     async def show(self, task: dict[str, Any]) -> None:
-        """Takes a task as `mesh why` has it."""
+        """Reads and shows the agents' answers to a task, as the request ``why`` describes it."""
         calls = [(it["task"], it["state"]) for it in panel_calls(task)]
         shown = (task["task"], task["state"], task["steps"], calls)
         if shown != self._shown:
