@@ -95,7 +95,7 @@ async def browsers(folder):
         )
 
 
-def test_a_session_that_ends_does_not_become_the_operators(mesh, operator, monkeypatch):
+def test_an_ended_session_does_not_fall_back_to_the_operators_rights(mesh, operator, monkeypatch):
     monkeypatch.setattr(callers, "SESSIONS_LIMIT", 1)
     ada, bob = (operator.tokens.create(name, skills="*").token for name in ("ada", "bob"))
 

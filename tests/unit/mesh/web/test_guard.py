@@ -48,7 +48,7 @@ async def test_only_the_page_itself_is_served(headers, status):
         (f"?token={TOKEN}", {"origin": "https://other.example"}, 403),
     ],
 )
-async def test_a_token_is_wanted_under_any_name(query, headers, status):
+async def test_a_token_is_required_under_any_host_name(query, headers, status):
     assert (await client_of().get(f"/{query}", headers=headers)).status_code == status
 
 

@@ -70,7 +70,7 @@ def test_a_timeout_around_work_is_no_wait_and_a_withdrawn_step_is_not_critical()
     assert not lane.is_critical
 
 
-def test_an_attempt_that_was_given_back_is_no_work():
+def test_a_refused_attempt_counts_as_waiting():
     root = tree(task("top", 10, 15, (10, 14, "refused"), (14, 15, "ok")))
     assert drawn(root) == [(10, 14, "waiting", ""), (14, 15, "working", "p2")]
 
@@ -112,13 +112,13 @@ def test_the_ticks_of_the_axis_are_at_round_times(root, is_folded, labels):
 
 
 @pytest.mark.parametrize(("now", "worked"), [(15, 5), (10, 0), (3, 0)])
-def test_what_runs_reaches_to_now_whatever_the_viewers_clock_says(now, worked):
+def test_a_running_task_reaches_to_now_even_if_the_viewers_clock_is_behind(now, worked):
     root = tree(task("top", 10, None, (10, None, "running")), now=now)
     assert root.spent("working") == worked
     assert Axis(root, is_folded=True).place(10) == 0
 
 
-def test_nodes_keep_their_order_whatever_their_records_took_and_hold_their_questions():
+def test_nodes_are_ordered_by_their_start_and_contain_their_questions():
     def recorded(name, reading, ended):
         scope = (("graph", "g", lane_id("1.")), ("node", name, lane_id(f"1.@{name}.")))
         node = Operation("node", name, scope, ago_us=10**6, elapsed_us=10**6, clock=(1, reading))
@@ -142,7 +142,7 @@ def test_a_step_waits_between_its_tries(state, last):
 
 
 @pytest.mark.parametrize(("around", "shown"), [("graph", []), ("node", ["g", "step: now"])])
-def test_a_reading_of_the_clock_is_shown_only_if_it_is_the_users(around, shown):
+def test_a_clock_step_is_shown_only_if_the_users_code_made_it(around, shown):
     step = {**ASKED, "kind": "note", "label": "now"} | summary_row(Summary(((around, "g", 1),)), 21)
     root = tree(task("top", 10, 30, journal=[step]))
     assert [lane.name for lane, depth in root.walk() if depth] == shown

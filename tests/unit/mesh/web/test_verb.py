@@ -47,7 +47,7 @@ def test_each_view_comes_with_its_data(mesh):
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
-def test_a_token_is_drawn_and_wanted(mesh, host):
+def test_a_token_is_generated_and_required(mesh, host):
     server = mesh.start_cli("ui", "--host", host, "--port", "0")
     try:
         url = httpx.URL(json.loads(server.stdout.readline())["url"]).copy_with(host="127.0.0.1")
@@ -58,7 +58,7 @@ def test_a_token_is_drawn_and_wanted(mesh, host):
         assert ("without TLS" in finish(server).err) == (host == "0.0.0.0")
 
 
-def test_a_port_that_is_taken_and_a_weak_token_are_told(mesh):
+def test_a_port_in_use_and_a_weak_token_are_refused_with_advice(mesh):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])
         assert "try another --port" in mesh.cli("ui", "--port", port, expect=2).err
@@ -71,7 +71,7 @@ def test_up_ends_with_the_line_that_opens_the_page(mesh):
     assert said.splitlines()[-1] == f"look: mesh ui --dir {mesh.path}"
 
 
-def test_a_peer_tells_an_input_without_what_is_sensitive(mesh):
+def test_a_peer_masks_the_sensitive_parts_of_an_input(mesh):
     with mesh.client() as client:
         run = client.submit("sign_in", user="ada", password="correct-horse")
         assert client.why(run.id)["input"] == {"user": "ada", "password": "[sensitive]"}
