@@ -60,12 +60,12 @@ def stage_of(row: Row, *, is_going: bool) -> str:
 
 
 def crew_url(crew: str, item: str = "") -> str:
-    """Where a crew is shown, or one of its items."""
+    """Return the URL of a crew's page, or of the page of one of its items."""
     return "/crew?" + urlencode({"name": crew} | ({"item": item} if item else {}))
 
 
 def show_command(header: Header, item: str = "") -> str:
-    """The command that prints a whole backlog, or all about one item."""
+    """Return the command that prints a whole backlog, or all about one item."""
     return f"“mesh crew show {shlex.quote(f'{header.backlog}/{item}')}”"
 
 
@@ -79,6 +79,17 @@ def read_overview(client: Client, crew: str) -> Overview:
     header = _header_of(crews, crew)
     board = CrewBoard(client, Names(header.crew))
     return Overview(header, crews, reports.read_rows(board), reports.read_bill(board))
+
+
+def read_waiting(client: Client) -> list[tuple[Header, Row]]:
+    """Return the items of all crews that wait for a person, those with a question first."""
+    waiting = [
+        (header, row)
+        for header in sorted(reports.headers(client), key=lambda it: -it.began)
+        for row in reports.read_rows(CrewBoard(client, Names(header.crew)))
+        if row.stage == "needs-person" and not row.answer
+    ]
+    return sorted(waiting, key=lambda it: not it[1].question)
 
 
 def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Inspection:

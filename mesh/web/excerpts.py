@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from mesh.local.parsing.texts import revealed
 from mesh.web.wording import counted, without_colours
 
 LINES_LIMIT = 2000
@@ -14,8 +15,6 @@ BINARY = "The file is binary."
 _FILE, _BINARY_MARK = "diff --git ", "GIT binary patch"
 _LFS_POINTER = "\n+oid sha256:"
 _CONTENT = {"+": "added", "-": "removed"}
-_UNSEEN = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]|\r(?!$)")
-"""Characters that a browser does not draw, or that reorder the code around them."""
 _ESCAPES = re.compile(r"\\\\|(?:\\[23][0-7]{2})+")
 """How git writes a backslash in a file's name, or characters beyond ASCII."""
 
@@ -50,8 +49,7 @@ def diff_excerpt(patch: str) -> DiffExcerpt:
             is_cut, shown = len(line) > room, line[:room]
             room -= len(line)
             shown = shown if is_hunk else _ESCAPES.sub(_unescaped, shown)
-            seen = _UNSEEN.sub(lambda it: f"<U+{ord(it[0]):04X}>", shown)
-            lines.append((_class_of(line, is_hunk), seen + "…" * is_cut))
+            lines.append((_class_of(line, is_hunk), revealed(shown) + "…" * is_cut))
     large = patch.count(_LFS_POINTER)
     gaps = [
         f"the last {counted(rest, 'line')}" * bool(rest),

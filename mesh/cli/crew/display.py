@@ -19,6 +19,7 @@ from mesh.crew.records import BASE, Header
 from mesh.crew.reports import ACTIVE, UNASSIGNED, Bill, Details, Row, headed_instructions
 from mesh.definitions.quantities import amounts_text, usd_text
 from mesh.external_programs.changes import listed
+from mesh.local.parsing.texts import revealed
 
 if TYPE_CHECKING:
     from mesh.crew.backlog.drafts import Skipped
@@ -257,7 +258,7 @@ def print_details(row: Row, details: Details) -> None:
         "Reviews": "\n\n".join(reviews),
         "Warnings": "\n".join(row.warnings),
         "Earlier commits, whose work is not shown here": earlier,
-        f"Change (tree {(details.tree or '')[:10]})": details.diff,
+        f"Change (tree {(details.tree or '')[:10]})": revealed(details.diff),
     }
     print(line_of(row.title))
     print(_line(msgspec.structs.replace(row, note="", place=None)))

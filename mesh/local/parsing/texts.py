@@ -36,6 +36,12 @@ _DECIMAL_COMMA = re.compile(r"\s*([+-]?[0-9]+),([0-9]+)\s*")
 _LONG_NUMBER = re.compile(r"[0-9_]{4301}")
 _DEEP = re.compile(r"(?:[\[{]\s*){129}")
 """Matches more levels of nesting than a value may have."""
+_UNSEEN = re.compile(
+    r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\xa0\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f"
+    r"\u2000-\u200f\u2028-\u202f\u205f-\u206f\u2800\u3164\ufe00-\ufe0f\ufeff\uffa0\ufff0-\ufffb"
+    r"\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff]|\r(?!\n|\Z)"
+)
+"""Matches control characters, Unicode's default-ignorable ones, and what looks like a space."""
 
 
 class NotText(ValueError):
@@ -191,6 +197,11 @@ def _located(text: str, place: re.Pattern[str]) -> str:
 def folded(text: str) -> str:
     """Normalise a text for comparisons that ignore case and the encoding of accents."""
     return text.lower() if text.isascii() else unicodedata.normalize("NFC", text.casefold())
+
+
+def revealed(code: str) -> str:
+    """Write the characters of some code that cannot be seen, or that reorder it, as <U+200B>."""
+    return _UNSEEN.sub(lambda found: f"<U+{ord(found[0]):04X}>", code)
 
 
 def shortened(text: str) -> str:

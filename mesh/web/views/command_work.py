@@ -20,7 +20,7 @@ FOLLOW_S = 1.0
 
 
 class CommandWork:
-    """Shows nothing for a task that has neither."""
+    """The transcript and the patch of a task. Each is hidden if the task does not have it."""
 
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
@@ -37,7 +37,7 @@ class CommandWork:
         self._patch.visible = self._transcript.visible = False
 
     def show(self, task: dict[str, Any]) -> None:
-        """Takes a task as `mesh why` has it."""
+        """Choose the task, in the form that `mesh why` prints. `read` then fetches its parts."""
         if task["task"] != self._log.task:
             self._log, self._read_at, self._shown_patch = TaskLog(task["task"]), 0.0, None
             self._patch.visible = self._transcript.visible = False
@@ -45,7 +45,7 @@ class CommandWork:
         self._has_news.set()
 
     async def read(self) -> float:
-        """Follows each `show`, apart from it, because logs and blobs can be slow."""
+        """Read the chosen task's patch and log. Those can be slow, so `show` does not wait."""
         await self._has_news.wait()
         self._has_news.clear()
         task, log = self._task, self._log

@@ -41,7 +41,7 @@ async def has_run_going(viewer: Viewer, header: Header) -> bool:
 
 
 def stage_name(stage: str) -> str:
-    """Return what stands on a stage's badge."""
+    """Return the label of a stage's badge."""
     return "needs you" if stage == "needs-person" else stage
 
 
@@ -54,7 +54,7 @@ def sentence(note: str) -> str:
 
 
 class CrewView:
-    """Shows the crew with this name, or with "" the latest one."""
+    """The page of the crew with this name, or of the latest crew if the name is empty."""
 
     def __init__(self, viewer: Viewer, name: str, find: str) -> None:
         self._viewer, self._name = viewer, name

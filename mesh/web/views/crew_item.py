@@ -42,7 +42,7 @@ NO_RIGHT = "You do not have the right to accept or revise this item."
 
 
 class CrewItemView:
-    """Takes the crew's name and the item's id."""
+    """The page of one item, given its crew's name and its id."""
 
     def __init__(self, viewer: Viewer, certificates: Certificates, crew: str, item: str) -> None:
         self._certificates = certificates
@@ -229,7 +229,7 @@ class CrewItemView:
 
         effect = "An agent continues with your instructions, and the item gets its rounds again."
         with dialog("Revise this item", effect) as opened:
-            text(seen.question and f"Its agent asks: {seen.question}", "notice plain")
+            text(seen.question and f"Its agent asks: {seen.question}", "notice plain asked")
             label, kept = "What the agent should do", self._refused_text or UNSET
             form(self._viewer, fields_of({"type": "string"}, label, kept), "Revise", send, opened)
 

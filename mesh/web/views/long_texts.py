@@ -8,7 +8,7 @@ from mesh.web.widgets import code, text
 
 
 class Diff:
-    """Takes its name for screen readers."""
+    """A diff in colours. `label` is its name for screen readers."""
 
     def __init__(self, label: str) -> None:
         self._shown = DiffExcerpt()
@@ -18,7 +18,7 @@ class Diff:
         self._end = text(classes="muted")
 
     def show(self, excerpt: DiffExcerpt, advice: str) -> None:
-        """Takes a sentence that says where the whole diff is."""
+        """Show an excerpt. If it leaves something out, `advice` says where the whole diff is."""
         self._omitted.text = self._end.text = f"{excerpt.omitted} {advice}" * bool(excerpt.omitted)
         self._lines.visible = self._end.visible = bool(excerpt.lines)
         if excerpt != self._shown:
@@ -29,14 +29,14 @@ class Diff:
 
 
 class Tail:
-    """Takes its name for screen readers."""
+    """The end of an output, scrolled to its last line. `label` is its name for screen readers."""
 
     def __init__(self, label: str) -> None:
-        self._lines = code().props("role=group")
+        self._lines = code(classes="tail").props("role=group")
         self._lines.props["aria-label"] = label
         self._about = text(classes="muted")
 
     def show(self, lines: Sequence[str], advice: str, notes: Sequence[str] = ()) -> None:
-        """Takes a sentence that says where all lines are, and further notes about them."""
+        """Show the last lines with some `notes`. If any are cut, `advice` says where all are."""
         self._lines.text, cut = tail_of(lines)
         self._about.text = " ".join([*notes, cut, advice] if cut else notes)

@@ -23,7 +23,7 @@ USUAL_NAME = "messages"
 
 
 class TranscriptCard:
-    """Takes no room if the actor holds no conversation.
+    """The card with an actor's conversation. It is hidden if the actor has none.
 
     Attributes:
         name: The list that is shown, or "".
@@ -43,7 +43,7 @@ class TranscriptCard:
         self._card.visible = False
 
     async def show(self, memory: list[dict[str, Any]]) -> None:
-        """Takes the entries of the actor's memory, as ``actors.show`` previews them."""
+        """Show the conversation, given the previews of the actor's memory from ``actors.show``."""
         lists = {each["name"]: each for each in memory if _may_hold_messages(each)}
         if list(lists) != self._lists.options:
             names = (self._lists.value, USUAL_NAME, *lists)
@@ -85,7 +85,7 @@ def _may_hold_messages(entry: dict[str, Any]) -> bool:
 
 
 def _messages_in(items: list[Any]) -> Iterator[Message]:
-    """Yields a notice for each item that is masked or no message, so that gaps are seen."""
+    """Yield the messages, and a notice in place of each item that is masked or is no message."""
     for are_messages, group in groupby(items, lambda item: bool(messages_of([item]))):
         alike = list(group)
         yield from messages_of(alike) if are_messages else map(notice, map(line, alike))

@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import expect
@@ -13,17 +14,25 @@ from mesh.crew.records import Item, Names, Progress
 from mesh.crew.reports import headers
 from mesh.local.ipc.discovery import is_running
 from tests.support.crews.project import Project, until
+from tests.support.processes import breaking_proxy
+from tests.support.processes.rig import PATIENCE_S
 from tests.support.web.chromium import group, press, visit
 from tests.support.web.serving import SECRET, served, with_token
 from tests.system.browser.markup import MARKUP
 
-AGENT = """cat > /dev/null; cat "$NOTES/markup"; cat "$NOTES/markup" >&2
+AGENT = """cat > "$NOTES/$MESH_ITEM"; cat "$NOTES/markup"; cat "$NOTES/markup" >&2
 case $MESH_ITEM in
-    menu) echo tea > menu.txt;;
+    menu) echo tea >> menu.txt;;
+    curious) case $(grep -c "The team's answer" "$NOTES/curious") in
+        0) echo "BLOCKED: May I add a log file?";;
+        *) echo "BLOCKED: May I drop the customers table?";;
+    esac;;
+    noisy) seq 2500 >&2; printf 'is\\342\\200\\213admin\\n' > noisy.locked;;
     huge) seq 1000000 > huge.locked;;
     *) cat "$NOTES/markup" >> "$MESH_ITEM.locked";;
 esac"""
-WAITING = ("plain", "moving", "huge", "guarded")
+WAITING = ("plain", "moving", "huge", "guarded", "curious", "contested", "noisy")
+NOTE = "What the agent should do"
 
 
 @pytest.fixture(scope="module")
@@ -101,7 +110,9 @@ def test_a_change_that_was_replaced_meanwhile_is_not_accepted(page, project, boa
         other.get_by_label("What the agent should do").fill(MARKUP)
         press(other, "Revise")
         expect(other.get_by_text("Revised by").first).to_be_visible()
-    project.run().ends(1)
+        project.run().ends(1)
+        expect(group(other, "Diff").locator(".added")).to_have_text(f"+{MARKUP}\n+{MARKUP}")
+        expect(other.get_by_text("The change has been replaced")).to_have_count(0)
     expect(page.get_by_text("The change has been replaced")).to_be_attached()
     press(page, "Accept")
     expect(page.get_by_role("dialog")).to_contain_text("another change than the one that was shown")
@@ -111,6 +122,107 @@ def test_a_change_that_was_replaced_meanwhile_is_not_accepted(page, project, boa
     press(page, "Accept")
     expect(page.get_by_text("Accepted by").first).to_be_visible()
     assert board.orders("moving")[-1].tree == board.progress("moving").tree != first
+
+
+def revise(page, text):
+    press(page, "Revise…")
+    page.get_by_label(NOTE).fill(text)
+    press(page, "Revise")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_an_answer_is_refused_and_kept_if_a_colleague_has_answered_first(page, project, board):
+    block = "    yes()\n    go_on()"
+    visit(page, f"/questions?token={SECRET}")
+    asked = page.get_by_role("region", name="curious")
+    expect(asked).to_contain_text("Its agent asks: May I add a log file?")
+    expect(page.get_by_text("No questions are waiting")).to_have_count(0)
+    asked.get_by_role("link").click()
+    page.wait_for_function("window.did_handshake")
+    press(page, "Revise…")
+    page.get_by_label(NOTE).fill(block)
+    project.show("curious")
+    with page.context.new_page() as other:
+        visit(other, "/crew?item=curious")
+        revise(other, "No.")
+    project.run().ends(1)
+
+    press(page, "Revise")
+
+    refusal = page.get_by_role("dialog").get_by_role("alert")
+    expect(refusal).to_contain_text('now asks "May I drop the customers table?"')
+    expect(page.get_by_label(NOTE)).to_have_value(block)
+    said = project.revise("curious", "Yes, do.", status=2).stderr
+    assert ("customers table" in said, said.endswith("\nYes, do.\n")) == (True, True)
+    assert [order.note for order in board.orders("curious")] == ["No."]
+    press(page, "Close")
+    press(page, "Revise…")
+    expect(page.get_by_role("dialog")).to_contain_text("Its agent asks: May I drop")
+    expect(page.get_by_label(NOTE)).to_have_value(block)
+    expect(page.get_by_role("button", name="Accept…")).to_have_count(0)
+    press(page, "Revise")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    last = board.orders("curious")[-1]
+    assert (last.note, last.question) == (block, "May I drop the customers table?")
+
+
+def test_each_dialog_loses_to_a_colleagues_order_of_the_other_kind(page, board):
+    with page.context.new_page() as other, page.context.new_page() as third:
+        for tab, name in ((page, "Accept…"), (third, "Accept…"), (other, "Revise…")):
+            visit(tab, f"/crew?item=contested&token={SECRET}")
+            press(tab, name)
+        other.get_by_label(NOTE).fill("Do not land this")
+        press(third, "Accept")
+        expect(third.get_by_role("dialog")).to_have_count(0)
+        press(other, "Revise")
+        expect(other.get_by_role("dialog")).to_contain_text("has accepted it")
+        press(other, "Close")
+        expect(other.get_by_text("Accepted by").first).to_be_visible()
+        press(other, "Revise…")
+        press(other, "Revise")
+        expect(other.get_by_role("heading", name="not carried out yet")).to_be_visible()
+
+    press(page, "Accept")
+
+    expect(page.get_by_role("dialog")).to_contain_text('has revised it with "Do not land this"')
+    assert [order.note for order in board.orders("contested")] == ["", "Do not land this"]
+
+
+def test_a_landed_item_that_was_revised_names_the_commit_that_its_diff_lacks(page, project, board):
+    first = board.progress("menu").commit
+    visit(page, f"/crew?item=menu&token={SECRET}")
+    revise(page, "More tea.")
+    project.run().ends(1)
+    expect(page.get_by_text(f"had landed before, as {first[:10]}.")).to_be_visible()
+    expect(page.get_by_role("heading", name="Further instructions", exact=True)).to_be_visible()
+    expect(page.get_by_text("The change has been replaced")).to_have_count(0)
+
+
+def test_the_end_of_a_long_output_and_an_invisible_character_are_shown(page, project):
+    visit(page, f"/crew?item=noisy&token={SECRET}")
+    expect(group(page, "Diff").locator(".added")).to_have_text("+is<U+200B>admin")
+    expect(group(page, "Transcript")).to_contain_text("of stderr were left out")
+    assert "\n2499\n2500" in group(page, "Transcript").inner_text()
+    assert "+is<U+200B>admin" in project.start("show", "noisy").ends().stdout
+
+
+def test_an_instruction_survives_a_lost_connection(browser, server, board):
+    with (
+        breaking_proxy.in_front_of(urlsplit(server.url).port) as (link, outage),
+        browser.new_context(base_url=f"http://127.0.0.1:{link.port}") as context,
+    ):
+        context.set_default_timeout(PATIENCE_S * 1000)
+        visit(page := context.new_page(), f"/crew?item=noisy&token={SECRET}")
+        press(page, "Revise…")
+        page.get_by_label(NOTE).fill("Be")
+        with outage():
+            page.get_by_label(NOTE).fill("Be quiet.")
+            page.wait_for_timeout(60_000)
+        page.wait_for_function("window.socket.connected")
+        expect(page.get_by_label(NOTE)).to_have_value("Be quiet.")
+        press(page, "Revise")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+    assert [order.note for order in board.orders("noisy")] == ["Be quiet."]
 
 
 def test_nobody_accepts_a_part_of_a_diff_unwarned(page, project):

@@ -70,6 +70,23 @@ def test_a_form_that_moves_up_after_somebody_elses_answer_is_not_sent(page, clie
     assert_click_is_dropped(page, "Answer")
 
 
+def test_the_second_of_two_answers_is_refused_and_keeps_its_text(page, client):
+    (asked,) = ask(client, 1)
+    with page.context.new_page() as other:
+        for tab, answer in ((page, "mine"), (other, "theirs")):
+            visit(tab, "/questions")
+            tab.get_by_label("Your answer").fill(answer)
+        press(other, "Answer")
+        expect(other.get_by_text("No questions are waiting")).to_be_visible()
+    expect(page.get_by_text("This question is no longer open")).to_be_visible()
+    press(page, "Answer")
+    expect(page.get_by_role("region").get_by_role("alert")).to_contain_text("it was answered")
+    expect(page.get_by_label("Your answer")).to_have_value("mine")
+    assert asked.result(60) == "theirs"
+    press(page, "Dismiss")
+    expect(page.get_by_text("No questions are waiting")).to_be_visible()
+
+
 def test_a_row_that_moves_under_the_pointer_takes_no_click(page, client):
     client.board.put("moving/b", 1)
     visit(page, "/blackboard?prefix=moving/")

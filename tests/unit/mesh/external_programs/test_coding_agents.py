@@ -180,12 +180,14 @@ def test_each_model_that_gemini_has_used_is_billed_at_its_own_price():
 
 def test_a_transcript_is_readable_and_bounded(logged, monkeypatch):
     monkeypatch.setattr(transcripts, "TRANSCRIPT_BYTES", 120)
+    monkeypatch.setattr(transcripts, "END_LINES", 1)
     long = {"type": "item.completed", "item": RAN | {"aggregated_output": "x\n" * 12}}
-    script = printing(SAID, {"data": "no event"}, long, *[SAID] * 3)
+    script = printing(SAID, {"data": "no event"}, long, *[SAID] * 9)
     with offering(script, output="jsonl", result="item.text") as mesh:
         mesh.client.call("fix")
     assert logged[:4] == ["> Your usage limit.", "$ ls", "  … 2 lines before these", "  x"]
-    assert "the transcript ends here" in logged[-1]
+    assert logged[-2].endswith("because it takes 120 bytes and then only the end")
+    assert (logged[-1], logged.count(logged[-1])) == ("> Your usage limit.", 4)
 
 
 def test_a_retry_in_a_clone_continues_from_the_saved_work_and_is_told_so(repo):

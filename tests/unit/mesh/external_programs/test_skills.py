@@ -5,7 +5,7 @@ import json
 import pytest
 
 from mesh import Agent, Bid, Refused, TaskFailed
-from mesh.external_programs.transcripts import LOG_LINES
+from mesh.external_programs.transcripts import END_LINES, LOG_LINES
 from mesh.testing import LocalMesh
 from tests.support.processes.commands import git, repository, unsaved
 
@@ -115,6 +115,15 @@ def test_a_flood_on_stderr_is_cut_and_the_log_says_so():
     assert texts[:LOG_LINES] == [str(number + 1) for number in range(LOG_LINES)]
     assert len(texts) < 3 * LOG_LINES
     assert any("were left out of this log" in text for text in texts)
+    assert texts[-END_LINES:] == [str(number + 1) for number in range(200000)[-END_LINES:]]
+
+
+def test_the_end_of_one_endless_line_on_stderr_reaches_the_log():
+    with offering("head -c 9000000 /dev/zero | tr '\\0' x >&2; echo ' failed' >&2") as mesh:
+        mesh.client.call("run")
+        texts = [line.text for line in mesh.logs]
+    assert len(texts) < 2 * LOG_LINES
+    assert "".join(texts[-2:]).endswith("failed")
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
 """What a browser gets of a diff or a transcript."""
 
+import unicodedata
+
 import pytest
 
 from mesh.web.excerpts import (
@@ -51,6 +53,18 @@ def test_a_files_content_cannot_pass_for_a_header_or_hide_characters():
         ("added", "+a<U+202E>b<U+000D>c\r"),
         ("added", "+GIT binary patch"),
     ]
+
+
+def test_every_character_that_draws_nothing_or_passes_for_a_space_is_written_out():
+    visible = "\u0600\u0601\u0602\u0603\u0604\u0605\u06dd\u070f\u0890\u0891\u08e2\u1680\u3000"
+    hidden = [
+        it
+        for it in map(chr, range(0x7F, 0x10000))
+        if unicodedata.category(it) in ("Cc", "Cf", "Zs", "Zl", "Zp") and it not in visible
+    ]
+    hidden += "\u3164\ufe0f\U000e0041"
+    line = diff_excerpt(f"{HEAD}+é茶\t{''.join(hidden)}\n").lines[-1][1]
+    assert line == "+é茶\t" + "".join(f"<U+{ord(it):04X}>" for it in hidden)
 
 
 def test_a_long_line_and_the_names_of_files_can_be_read():
