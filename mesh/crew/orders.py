@@ -115,7 +115,9 @@ def reason_not_to_accept(progress: Progress) -> str:
 
 
 def against_accepting(progress: Progress, orders: Sequence[Order]) -> str:
-    """Return why an acceptance is unlikely to be what an item needs, or ""."""
+    """Return why an acceptance would be refused, or is unlikely to help, or ""."""
+    if reason := reason_not_to_accept(progress):
+        return reason
     if progress.tested is not None and not progress.tested.commit:
         return "its tests have failed, and an acceptance does not waive them"
     if progress.question:
@@ -124,7 +126,8 @@ def against_accepting(progress: Progress, orders: Sequence[Order]) -> str:
     if notes and progress.lacks(notes[-1]):
         return f"no agent has carried out the instructions of {notes[-1].by}, which this waives"
     if not progress.tree:
-        return "" if progress.earlier_commits or not progress.needs_work else "it has no change"
+        is_unmerged = progress.id == BASE and progress.needs_work
+        return "git's own merge has failed, and no agent has fixed it" * is_unmerged
     if progress.obstacle_kind == "landing":
         return "something else keeps it from landing, which an acceptance does not remove"
     if progress.needs_work and not progress.commit:

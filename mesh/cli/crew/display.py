@@ -213,11 +213,13 @@ def print_skipped(skipped: Sequence["Skipped"]) -> None:
         print(f"  and {len(skipped) - LISTED_LIMIT:,} more, which --dry-run lists")
 
 
-def print_choices(item: str, *, can_accept: bool = True) -> None:
-    """Print the commands with which a person answers an item."""
+def print_choices(item: str, refusal: str) -> None:
+    """Print the commands with which a person answers an item, or the `refusal` of `--accept`."""
     name = shlex.quote(item)
     print(f'  mesh crew revise {name} "what to do"    # to have an agent try again')
-    if can_accept:
+    if refusal:
+        print(line_of(f"{refusal}."))
+    else:
         print(f"  mesh crew revise {name} --accept        # to land it as it is, if its tests pass")
 
 

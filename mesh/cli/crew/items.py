@@ -9,7 +9,7 @@ import typer
 
 from mesh.cli.crew.options import CrewDirOption
 from mesh.cli.terminal.options import JsonOption
-from mesh.cli.terminal.output import USAGE, fail, print_json, print_line, say
+from mesh.cli.terminal.output import USAGE, fail, line_of, print_json, print_line, say
 
 _ITEM = "An item's id, or BACKLOG/ID if several backlogs have it."
 
@@ -51,7 +51,6 @@ def show(
     from mesh.crew import orders
     from mesh.crew.errors import CrewError
     from mesh.crew.reports import crew_report, read_bill, read_details, read_rows
-    from mesh.crew.stages import NEEDLESS
 
     with explained(), opened_crews(folder) as crews:
         board, id = crews.find(item)
@@ -74,11 +73,9 @@ def show(
         display.print_details(row, details)
         if row.stage == "needs-person" and not row.answer:
             print("\nNext:")
-            display.print_choices(item, can_accept=details.can_accept)
-            if not details.can_accept:
-                print(f"{NEEDLESS}.")
-            elif details.against_accepting:
-                print(f"Accepting may not help: {details.against_accepting}.")
+            display.print_choices(item, orders.reason_not_to_accept(records.progress))
+            if details.can_accept and details.against_accepting:
+                print(line_of(f"Accepting may not help: {details.against_accepting}."))
 
 
 def revise(

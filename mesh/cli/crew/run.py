@@ -17,6 +17,7 @@ from mesh.cli.terminal.options import JsonOption
 from mesh.cli.terminal.output import FAILED, REFRESH_S, plain, print_json, say, say_if_slow
 
 if TYPE_CHECKING:
+    from mesh.crew.records import Progress
     from mesh.crew.reports import Row
     from mesh.crew.scheduler import Scheduler
     from mesh.crew.session import Session
@@ -116,7 +117,7 @@ def run(
             with session.opened(folder, ThisMachine()) as scheduler:
                 at_start, signals = [*warnings], _follow(session, scheduler, as_json)
                 rows, header = scheduler.rows(), session.board.header()
-                bill = read_bill(session.board)
+                bill, progress = read_bill(session.board), session.board.all_progress()
                 assert header is not None, "this run has written it"
                 skipped = session.backlog.current.undone
                 report = crew_report(header, rows, bill) | {
@@ -131,7 +132,7 @@ def run(
         display.print_skipped(skipped)
         if at_start:
             print(plain("\n  ".join(["\nThe warnings at the start were:", *at_start])))
-        _advise(session, rows, scheduler.halted)
+        _advise(session, rows, progress, scheduler.halted)
     if skipped or not all(row.is_settled for row in rows):
         statuses = {signal.SIGINT: INTERRUPTED, signal.SIGTERM: TERMINATED}
         raise SystemExit(statuses[signals[0]] if signals else FAILED)
@@ -198,8 +199,11 @@ def _follow(session: "Session", scheduler: "Scheduler", as_json: bool) -> list[s
     return signals
 
 
-def _advise(session: "Session", rows: "list[Row]", halted: str) -> None:
+def _advise(
+    session: "Session", rows: "list[Row]", progress: "dict[str, Progress]", halted: str
+) -> None:
     from mesh.cli.crew.display import print_choices
+    from mesh.crew.orders import reason_not_to_accept
 
     settings, again = session.settings, shlex.join(["mesh", *sys.argv[1:]])
     if halted:
@@ -208,7 +212,8 @@ def _advise(session: "Session", rows: "list[Row]", halted: str) -> None:
     if stuck := [row.item for row in rows if row.stage == "needs-person"]:
         print(f"  mesh crew show {shlex.quote(stuck[0])}")
         if not halted:
-            print_choices(stuck[0])
+            known = progress.get(stuck[0])
+            print_choices(stuck[0], reason_not_to_accept(known) if known else "")
     if not all(row.is_settled for row in rows):
         print(f"  {again}")
     elif settings.separate:

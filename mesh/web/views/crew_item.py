@@ -20,7 +20,6 @@ from mesh.crew.board import ORDERS, CrewBoard
 from mesh.crew.errors import CrewError
 from mesh.crew.records import BASE, Names, Order
 from mesh.crew.reports import headed_instructions
-from mesh.crew.stages import NEEDLESS
 from mesh.telemetry.event_text import Names as PeerNames
 from mesh.web.certificates import Certificate, Certificates
 from mesh.web.crews import Inspection, crew_url, inspect, show_command, stage_of
@@ -76,6 +75,7 @@ class CrewItemView:
     def _draw_evidence(self) -> None:
         with card("Change"):
             self._replaced = text(classes="notice warn").props("role=alert")
+            self._refusal = text(classes="notice plain")
             self._earlier = text(classes="notice plain")
             self._summary = text(classes="prose")
             self._about_change = text(classes="muted")
@@ -148,6 +148,8 @@ class CrewItemView:
         if row.stage == "needs-person" and not row.answer:
             self._read_tree = details.tree
         self._earlier.text = _earlier(found)
+        is_refused = stage == "needs-person" and not details.can_accept
+        self._refusal.text = f"{sentence(details.against_accepting)}." * is_refused
         self._tests.show(details.tests.rstrip().split("\n"), f"{everything} prints all.")
         self._transcript.show(details.transcript, f"{everything} prints all.")
         self._text.text = details.text or "The item has only its title."
@@ -291,7 +293,6 @@ def _earlier(found: Inspection) -> str:
 
 def _about(found: Inspection) -> str:
     if not (tree := found.details.tree):
-        is_stuck = found.row.stage == "needs-person" and not found.details.can_accept
-        return "There is no change." + f" {NEEDLESS}." * is_stuck
+        return "There is no change."
     files = f"changes {counted(found.diff.files, 'file')}" if found.diff.files else "has no diff"
     return f"The tree {tree[:10]} {files}."

@@ -78,7 +78,7 @@ def test_it_opens_on_the_stages_and_what_others_wrote_stays_text(page):
     for part in ("Task", "Change", "Tests", "Transcript"):
         expect(page.get_by_role("region", name=part)).to_contain_text(MARKUP)
     expect(group(page, "Diff").locator(".added")).to_have_text("+tea")
-    expect(page.locator(".steady")).to_have_count(0)
+    expect(page.locator(".steady")).to_have_text(["Revise…"])
     assert page.evaluate("window.hit") is None
 
 
