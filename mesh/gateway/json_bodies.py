@@ -8,6 +8,7 @@ import msgspec
 
 from mesh.definitions.limits import DEPTH_LIMIT, NotAValue, check_value
 from mesh.local.errors import Refused
+from mesh.local.parsing.texts import parse_json
 
 JSON_ITEMS_LIMIT = 200_000
 """Values in one body, counted as the commas and opening brackets outside its strings."""
@@ -43,7 +44,22 @@ def decode(body: bytes, reserve: Callable[[int], object] = lambda size: None) ->
         raise Refused(
             "Malformed", f"the body is not JSON in UTF-8: {_fault(body, error)}"
         ) from None
+    if _may_repeat_a_key(body, value):
+        try:
+            parse_json(body.decode())
+        except ValueError as error:
+            raise Refused("Malformed", f"the body is ambiguous: {error}") from None
     return value
+
+
+def _may_repeat_a_key(body: bytes, value: Any) -> bool:
+    """Returns False for nearly every text without duplicate keys, far faster than `parse_json`.
+
+    The decoder drops all but the last pair with a key, and so at least one colon. Only an escaped
+    colon could make up for that.
+    """
+    has_escaped_colon = b"\\u003a" in body or b"\\u003A" in body
+    return has_escaped_colon or msgspec.json.encode(value).count(b":") != body.count(b":")
 
 
 def _fault(body: bytes, error: Exception) -> str:

@@ -3,18 +3,17 @@
 import time
 from typing import Annotated, Any, Literal
 
-import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 from starlette.responses import Response
 
-from mesh.definitions.limits import UNDECODABLE
 from mesh.gateway import limits
 from mesh.gateway.auth import Authenticated, Caller
 from mesh.gateway.operations import KEY, Fields, Operation, checking_arguments, key_of
 from mesh.gateway.problems import json_response
 from mesh.gateway.waiting import CHECK_S
 from mesh.local.errors import Refused
+from mesh.local.parsing.texts import parse_json
 from mesh.local.requests.board_prefixes import portion_asked
 from mesh.local.requests.board_requests import (
     PAGE,
@@ -169,8 +168,8 @@ async def list_entries(caller: Caller, query: EntriesQuery) -> Response:
     write may show a moment later at another one.
     """
     try:
-        where = msgspec.json.decode(query.where) if query.where else None
-    except UNDECODABLE as error:
+        where = parse_json(query.where) if query.where else None
+    except ValueError as error:
         text = f'`where` must be JSON, such as {{"team": "a"}}: {error}'
         raise Refused("InvalidInput", text) from None
     with checking_arguments():

@@ -377,6 +377,8 @@ def test_a_malformed_request_is_the_callers_error(http):
     for body in (b"", b"{", b"[]", b"1", b"null", b'{"message": 1}', b'"\\ud800"', huge):
         assert http.post("/a2a/rest/message:send", content=body).status_code == 400, body
         assert http.post("/a2a", content=body).json()["error"]["code"] in (-32700, -32600), body
+    twice = http.post("/a2a", content=b'{"id": 1, "id": 2}').json()["error"]
+    assert (twice["code"], "'id' comes twice" in twice["message"]) == (-32700, True)
     assert http.post("/a2a/rest/message:send", data={"a": "b"}).status_code == 415
     for query in (
         "pageSize=x",

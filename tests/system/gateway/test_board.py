@@ -46,7 +46,8 @@ def test_many_entries_are_paged_filtered_and_deleted(under, connect, mint):
     assert [each["value"] for each in found["results"]] == [{"n": [2, 9]}]
     page = http.get(ENTRIES, params={"where": '{"n": 9}', "limit": 2}).json()
     assert page == {"entries": [], "next": "many/1"}
-    assert http.get(ENTRIES, params={"where": "n=9"}).status_code == 422
+    for where in ("n=9", '{"n": 1, "n": 9}'):
+        assert http.get(ENTRIES, params={"where": where}).status_code == 422
     wider = connect(mint(board_read=["default/", "many/"]))
     assert "'many/'" in wider.get(ENTRIES, params={"prefix": "many"}).json()["hint"]
     assert "hint" in wider.post("/v1/board/search", json={"where": {}, "prefix": "many"}).json()

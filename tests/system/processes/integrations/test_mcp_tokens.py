@@ -1,6 +1,7 @@
 """`mesh mcp --http` with the mesh's access tokens."""
 
 import contextlib
+import json
 import socket
 from functools import partial
 
@@ -75,6 +76,15 @@ def http():
 
 def session_of(answer):
     return {"mcp-session-id": answer.headers["mcp-session-id"]}
+
+
+def test_a_body_with_a_key_twice_is_refused(url, url_for, http):
+    body = json.dumps(INITIALIZE).replace('"name": "t"', '"name": "t", "name": "u"')
+    for each in (url, url_for("twice")):
+        answer = http.post(each, content=body, headers={"content-type": "application/json"})
+        assert (answer.status_code, answer.json()["error"]["code"]) == (400, -32700)
+        assert "'name' comes twice" in answer.text
+        assert http.post(each, json=INITIALIZE).status_code == 200
 
 
 @pytest.mark.parametrize("mode", MODES)
