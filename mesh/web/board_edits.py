@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from mesh.definitions.typed_values import plain_value
+from mesh.local.errors import Refused
 from mesh.local.requests.board_requests import Edits, Entry, entry_of, full_prefix
 from mesh.web import notation
 from mesh.web.fields import Field, fields_of
@@ -30,7 +31,7 @@ UNCHANGED = "Nothing was changed"
 
 
 class OpenedEntry:
-    """One version of an entry, as ``board.get`` has told it."""
+    """The version of an entry that a person has opened, from an answer to ``board.get``."""
 
     def __init__(self, ask: Ask, told: dict[str, Any]) -> None:
         self._ask = ask
@@ -44,7 +45,7 @@ class OpenedEntry:
 
     @property
     def shows_value(self) -> bool:
-        """Whether its form has its whole value."""
+        """Whether the form shows the whole value, so that the dialog need not repeat it."""
         return bool(self._given) and "put" in self.forms()
 
     def forms(self) -> dict[str, list[Field]]:
@@ -57,7 +58,7 @@ class OpenedEntry:
         return {"put": _fields({"value": TEXT if is_text else ANY}, self._given)}
 
     async def change(self, call: str, given: dict[str, Any]) -> str:
-        """Make one of its calls, and say what was done.
+        """Apply the method `call` of `Edits` to the entry, and say what was done.
 
         Raises:
             ValueError: That would undo somebody's write, or bring back an entry that is gone.
@@ -79,12 +80,25 @@ class OpenedEntry:
             raise _conflict(key, await _get(self._ask, key))
         return "Written"
 
+    async def delete(self) -> str:
+        """Delete the entry, and say so.
+
+        Raises:
+            ValueError: It is no longer the version that was opened.
+        """
+        key, told = self.entry.key, await _get(self._ask, self.entry.key)
+        is_unchanged = told is not None and told["version"][0] == self._version
+        edits = Edits().delete(key)
+        if not (is_unchanged and await _write(self._ask, edits, key, self._version, self._clock)):
+            raise _conflict(key, await _get(self._ask, key))
+        return "Deleted"
+
 
 async def open_entry(ask: Ask, key: str) -> OpenedEntry:
     """Read an entry.
 
     Raises:
-        ValueError: There is none.
+        ValueError: The entry does not exist.
     """
     if (told := await _get(ask, key)) is None:
         raise ValueError(f"{key} no longer exists")
@@ -100,7 +114,7 @@ async def create(ask: Ask, given: dict[str, Any]) -> str:
     """Write an entry that is not there yet.
 
     Raises:
-        ValueError: It is there.
+        ValueError: The entry exists already.
     """
     key = full_prefix(given["key"].lstrip("/"))
     is_new = await ask("board.get", key=key) is None
@@ -120,8 +134,14 @@ async def _get(ask: Ask, key: str) -> dict[str, Any] | None:
 
 async def _write(ask: Ask, edits: Edits, key: str, version: str, clock: bytes) -> bool:
     """Return False if the edits have yielded to a newer version than this one."""
-    seen = {"key": key, "version": version, "clock": clock}
-    return (await ask("board.write", edits=edits.edits, replaces=seen))["replicated"] is not None
+    seen = {"key": key, "version": version, "clock": clock, "guards_deposits": True}
+    try:
+        told = await ask("board.write", edits=edits.edits, replaces=seen)
+    except Refused as refused:
+        if refused.kind != "EntryChanged":  # The delete of a sum is refused instead of yielding.
+            raise
+        return False
+    return told["replicated"] is not None
 
 
 def _shown(told: dict[str, Any]) -> Entry:

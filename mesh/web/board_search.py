@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.definitions.where import parse, plain
-from mesh.local.parsing.texts import folded
+from mesh.local.parsing.texts import folded, parse_json
 from mesh.web.wording import counted
 from protocols.blackboard.keys import is_key
 
@@ -20,12 +20,16 @@ LAST = chr(0x10FFFF)
 _FROM = "from entries where key >= max(:prefix, :after) and key != :after and key <= :end"
 _BOUND = f"select key {_FROM} order by key limit 2 offset :scanned - 1"
 _HOLDS = (
-    "exists (select 1 from json_each(:forms) as form "
-    "where instr(_folded(entries.key || ' ' || entries.json), form.value))"
+    "(entries.value = :number or exists (select 1 from json_each(:forms) as form "
+    "where instr(_folded(entries.key || ' ' || entries.json), form.value)))"
 )
+"""SQLite writes a value that is a float in a way of its own, so that is compared as a number."""
 _EXACT = f"select key {_FROM} and {_HOLDS} order by key"
 _SPACING = re.compile(r'(?<=[:,]) (?=["\d\[{-]|true|false|null)')
 """What the page puts between the parts of a value, and the stored JSON lacks."""
+_FLOAT = re.compile(r"(?<![\w.])-?\d+(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)(?![\w.])", re.ASCII | re.I)
+_DECIMAL = re.compile(r'"(-?\d+(?:\.\d+)?(?:E[+-]\d+)?)"(?!:)', re.ASCII)
+"""The page shows a decimal as a text, and the stored JSON has it as a number."""
 
 Ask = Callable[..., Awaitable[Any]]
 
@@ -48,7 +52,7 @@ class Wanted(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Entries, a line about them, and the cursor of the next page if there is one."""
+    """One page of entries, with its caption and the cursor of the next page, if any."""
 
     entries: list[dict[str, Any]]
     said: str = ""
@@ -76,9 +80,9 @@ async def find(ask: Ask, wanted: Wanted, cursor: Any) -> Page:
 
 
 async def _exact(ask: Ask, wanted: Wanted, after: str) -> Page:
-    escaped = msgspec.json.encode(wanted.text).decode()[1:-1]
-    forms = sorted(set(map(folded, (wanted.text, escaped, _SPACING.sub("", wanted.text)))))
-    params = {"prefix": wanted.prefix, "forms": forms, "after": after, "end": wanted.prefix + LAST}
+    params: dict[str, Any] = {"prefix": wanted.prefix, "after": after, "end": wanted.prefix + LAST}
+    params["forms"] = _stored_forms(wanted.text)
+    params["number"] = float(wanted.text) if _FLOAT.fullmatch(wanted.text) else None
     bound = await ask("board.sql", sql=_BOUND, params={**params, "scanned": SCANNED_LIMIT})
     end = bound["rows"][0][0] if len(bound["rows"]) == 2 else None
     params["end"] = end or params["end"]
@@ -90,6 +94,19 @@ async def _exact(ask: Ask, wanted: Wanted, after: str) -> Page:
     return Page(await _entries(ask, keys), said, keys[-1] if found["cut"] else end)
 
 
+def _stored_forms(text: str) -> list[str]:
+    """Returns the spellings that a piece of a displayed value may have in the stored JSON."""
+    escaped, compact = msgspec.json.encode(text).decode()[1:-1], _SPACING.sub("", text)
+    with_floats = _FLOAT.sub(_stored_float, compact)
+    forms = (text, escaped, compact, with_floats, _DECIMAL.sub(r"\1", compact))
+    return sorted(set(map(folded, forms)))
+
+
+def _stored_float(found: re.Match[str]) -> str:
+    """Respells the exponent of a number. Any other change would find numbers that only begin so."""
+    return re.sub(r"(?i)e\+?(-?)0*(?=\d)", r"e\1", found[0])
+
+
 async def _ranked(ask: Ask, wanted: Wanted, start: int) -> Page:
     end = start + PAGE
     query: dict[str, Any] = {"text": wanted.text or None, "count": min(end + 1, RANKED_LIMIT)}
@@ -97,11 +114,13 @@ async def _ranked(ask: Ask, wanted: Wanted, start: int) -> Page:
         query["within"] = [wanted.prefix]  # Unlike `prefix`, this may be a part of a space's name.
     if wanted.where:
         try:
-            query["where"] = plain(parse(msgspec.json.decode(wanted.where)))
-        except (msgspec.DecodeError, RecursionError):
+            query["where"] = parse_json(wanted.where)
+        except ValueError as error:
+            example = '{"team": "a", "year": {"$gt": 2020}}'
             raise ValueError(
-                'A filter is JSON, such as {"team": "a", "year": {"$gt": 2020}}.'
+                f"A filter is JSON, such as {example}.\nIn this one: {error}"
             ) from None
+        query["where"] = plain(parse(query["where"]))
     if wanted.like:
         entry = await ask("board.get", key=wanted.like) if is_key(wanted.like) else None
         query["embedding"] = entry and entry.get("embedding")

@@ -1,6 +1,7 @@
-"""The fields of a form, from a JSON Schema; and the value that they make when filled in.
+"""Derives the fields of a form from a JSON Schema, and reads the value that was typed into them.
 
-The peer checks that value against the whole schema. Here only texts become numbers and lists.
+The peer checks that value against the schema. A form also refuses the mistakes that a peer lets
+through: a text such as a date that the worker cannot convert, and a field that a class lacks.
 
 Invariants:
     form-unchanged: A field that is left alone gives exactly the value that it was opened with.
@@ -16,7 +17,10 @@ from typing import Any, Literal
 import msgspec
 from msgspec import UNSET
 
+from mesh.core.schemas import compile_schema
+from mesh.definitions.limits import TooMuchWork
 from mesh.local.values.sensitive import MASK, is_marked
+from mesh.runtime.input_formats import check_with_formats
 from mesh.web import notation
 from mesh.web.wording import as_json, line
 
@@ -37,7 +41,7 @@ KINDS: dict[str, Kind] = {"string": "text", "integer": "number", "number": "numb
 
 
 class Field(msgspec.Struct, frozen=True):
-    """One input.
+    """One input of a form.
 
     Attributes:
         name: None where it is the whole value.
@@ -46,6 +50,7 @@ class Field(msgspec.Struct, frozen=True):
         has_default: Whether leaving it out would give it a value.
         may_be_masked: Whether parts of the form's value were replaced with `MASK`.
         example: The shape of a JSON field's value, if its schema says.
+        schema: The schema of an object whose only property is this field, under its label.
     """
 
     name: str | None
@@ -62,6 +67,7 @@ class Field(msgspec.Struct, frozen=True):
     is_sensitive: bool
     may_be_masked: bool
     example: str
+    schema: dict[str, Any]
 
     @property
     def may_be_empty(self) -> bool:
@@ -69,10 +75,10 @@ class Field(msgspec.Struct, frozen=True):
         return self.is_nullable or not (self.is_required or self.has_default)
 
     def read(self, text: str) -> Any:
-        """What was typed, as a value; `UNSET` if it is to be left out.
+        """Return the value of a typed text, or `UNSET` if the field is to be left out.
 
         Raises:
-            ValueError: with the field's label.
+            ValueError: The text is not valid. The message begins with the field's label.
         """
         if self.may_be_masked and MASK in text:
             raise ValueError(f"{self.label}: put the real value in place of {MASK}")
@@ -81,11 +87,14 @@ class Field(msgspec.Struct, frozen=True):
         if not text:
             return self._empty()
         try:
-            return text if self.kind == "text" else notation.read(text, is_whole=self.is_whole)
+            value = text if self.kind == "text" else notation.read(text, is_whole=self.is_whole)
         except ValueError as error:
             is_word = self.kind == "number" and not _is_numeral(text)
             why = f"{text!r} is not a number" if is_word else error
             raise ValueError(f"{self.label}: {why}") from None
+        if fault := _unnoticed_fault(self.schema, {self.label: value}):
+            raise ValueError(fault)
+        return value
 
     def _empty(self) -> Any:
         is_cleared = bool(self.text)
@@ -103,7 +112,7 @@ class Field(msgspec.Struct, frozen=True):
 def fields_of(
     schema: Any, label: str, value: Any = UNSET, *, may_be_masked: bool = False
 ) -> list[Field]:
-    """A field for each property of an object, else one called `label`; filled in with `value`."""
+    """Return a field for each property of an object, or else one `label`, holding `value`."""
     root = schema if isinstance(schema, dict) else {}
     top, _ = _resolved(root, root)
     properties, given = top.get("properties"), value if isinstance(value, dict) else {}
@@ -120,7 +129,7 @@ def fields_of(
 
 
 def value_of(fields: Sequence[Field], texts: Sequence[str]) -> Any:
-    """The value of a form; what is optional and was left empty is left out.
+    """Return the value of a form, without the optional fields that were left empty.
 
     Raises:
         ValueError: a field cannot be read.
@@ -131,7 +140,7 @@ def value_of(fields: Sequence[Field], texts: Sequence[str]) -> Any:
 
 
 def text_of(value: Any) -> str:
-    """The text of a value in a field that is not a text's."""
+    """Return a value as JSON, for a field that holds a number, a choice or JSON."""
     return notation.written(value) or as_json(value)
 
 
@@ -139,10 +148,13 @@ def _field(
     name: str | None, label: str, schema: Any, value: Any, is_required: bool, *,
     root: dict[str, Any], may_be_masked: bool,
 ) -> Field:  # fmt: skip
+    alone = {"properties": {label: schema}, "$defs": root.get("$defs", {})}
     schema, is_nullable = _resolved(schema, root)
     choices = (True, False) if schema.get("type") == "boolean" else tuple(schema.get("enum", ()))
     kind = "choice" if choices else KINDS.get(str(schema.get("type")), "json")
     is_masked = may_be_masked and value == MASK
+    if is_masked:  # Leaving it empty would replace the original value with a default, or null.
+        is_required, is_nullable = True, False
     is_sensitive = is_masked or (kind != "json" and is_marked(json.dumps(schema)))
     value = schema.get("default", UNSET) if value is UNSET else value
     value, text = UNSET if is_sensitive else value, ""
@@ -153,8 +165,24 @@ def _field(
     return Field(
         name, label, kind, text, value, choices, str(schema.get("description", "")), is_required,
         is_nullable, schema.get("type") == "integer", "default" in schema, is_sensitive,
-        may_be_masked, "" if example is None else line(as_json(example, 0)),
+        may_be_masked, "" if example is None else line(as_json(example, 0)), alone,
     )  # fmt: skip
+
+
+def _unnoticed_fault(schema: dict[str, Any], value: Any) -> str | None:
+    """Return what is wrong with a value that a peer would accept, or None."""
+    try:
+        classes = {name: _closed(each) for name, each in schema["$defs"].items()}
+        fault = check_with_formats(schema | {"$defs": classes})(value)
+        return fault if fault and not compile_schema(json.dumps(schema).encode())(value) else None
+    except (ValueError, TooMuchWork):
+        return None  # A part of a schema may not compile alone. The peer still checks the whole.
+
+
+def _closed(schema: Any) -> Any:
+    """Make the schema of a class refuse unknown fields, unless it says that it takes them."""
+    is_class = isinstance(schema, dict) and {"title", "properties"} <= schema.keys()
+    return {"additionalProperties": False} | schema if is_class else schema
 
 
 def _holds(kind: Kind, choices: Sequence[Any], value: Any) -> bool:

@@ -19,6 +19,16 @@ Risks = Callable[[], Awaitable[list[str]]]
 """Finds out what an action would put at risk now."""
 
 
+class Outdated(ValueError):
+    """What a dialog showed has changed since it was opened, so its action is refused."""
+
+    def __init__(self, change: str) -> None:
+        super().__init__(
+            f"Nothing was done, because this has changed meanwhile:\n{change}\n"
+            "Close this dialog, and begin again."
+        )
+
+
 class Submitter:
     """Submits calls of one skill. Trying the same call again after an error starts it only once."""
 
@@ -38,12 +48,12 @@ class Submitter:
 
 
 def choice_label(choice: Any) -> str:
-    """What stands on a button, or in a list to choose from."""
+    """Return the label of a choice, for a button or a list."""
     return ("Yes" if choice else "No") if isinstance(choice, bool) else line(choice)
 
 
 class Inputs:
-    """The controls of some fields."""
+    """The controls in which a person fills in a list of fields."""
 
     def __init__(self, classes: str = "stack") -> None:
         self._box = box(classes)
@@ -79,7 +89,7 @@ def form(
     *,
     is_risky: bool = False,
 ) -> Inputs:
-    """Fields and their button. A refusal is shown below them, and what was typed stays."""
+    """Draw fields and their button. A refusal is shown below them, and the typed text stays."""
     is_sent = False
 
     async def submit() -> None:
@@ -134,7 +144,7 @@ def _control(field: Field, typed: str) -> ui.input | ui.select:
 
 @contextmanager
 def dialog(title: str, explanation: str = "") -> Iterator[ui.dialog]:
-    """Opens a dialog with what is made within; closed, it is gone.
+    """Open a dialog with the elements that are created in this block. Closing it deletes it.
 
     A click beside it does not close it. While one is open, no other opens: that request is from a
     double click, or from a click that was made before the first dialog had reached the browser.
@@ -153,7 +163,7 @@ def dialog(title: str, explanation: str = "") -> Iterator[ui.dialog]:
 
 
 def confirm(viewer: Viewer, verb: str, effect: str, act: Callable[[], Awaitable[str]]) -> None:
-    """Asks before something that is hard to take back."""
+    """Ask for confirmation of an action that is hard to take back."""
     with dialog(f"{verb}?", effect) as opened:
         form(viewer, (), verb, lambda _: act(), opened)
 
@@ -166,10 +176,7 @@ async def confirm_risks(
 
     async def act_as_stated(_: Any) -> str:
         if new := [risk for risk in await risks() if risk not in stated]:
-            raise ValueError(
-                f"Nothing was done, because this has changed meanwhile:\n{warnings_text(new)}\n"
-                "Close this dialog, and begin again."
-            )
+            raise Outdated(warnings_text(new))
         return await act()
 
     async def state() -> str:

@@ -1,4 +1,4 @@
-"""Which peers are there, and which skills have lost their last host, by one peer's member list."""
+"""Counts the running peers in a member list, and finds skills that have lost their last host."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -19,11 +19,11 @@ def as_found(peers: Iterable[dict[str, Any]], absent: Mapping[str, str]) -> list
 
 
 def health_of(peers: Sequence[Mapping[str, Any]]) -> tuple[list[str], str, str]:
-    """Returns who is away, the header's words, and their tone. The first peer is the one asked."""
+    """Returns the names of the absent peers, a figure such as "2 of 3", and its tone."""
     away = [peer["name"] for peer in peers if peer["state"] not in ("alive", "draining")]
     there = len(peers) - len(away)
     tone = "good" if not away else "warn" if there > len(away) else "bad"
-    return away, f"{there} of {len(peers)} peers · via {peers[0]['name']}", tone
+    return away, f"{there} of {len(peers)}", tone
 
 
 def hostless_warning(peers: Iterable[Mapping[str, Any]]) -> str:

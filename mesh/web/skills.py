@@ -15,7 +15,7 @@ MESSAGE_INPUTS = ("text", "message", "prompt", "question", "input", "query")
 
 
 class Skill(msgspec.Struct):
-    """A skill's schemas; None where no peer knows them any more, and then all is masked."""
+    """A skill with its schemas. If no peer knows them any more, they are None and all is masked."""
 
     skill: str
     version: str
@@ -56,16 +56,28 @@ class Skill(msgspec.Struct):
         return names[0] if names and not self.actor.get("query") else ""
 
     def fields(self, inputs: Any = None) -> list[Field]:
-        """The fields of a form for its inputs, filled in with these."""
+        """Return the fields of a form for the skill's inputs, filled in with `inputs`."""
         return fields_of(self.input_schema, "Inputs", inputs or {}, may_be_masked=bool(inputs))
 
+    def blank_fields(self) -> list[Field]:
+        """Return fields that must all be filled in, in place of inputs that are not known."""
+        return [
+            msgspec.structs.replace(it, text="", given=msgspec.UNSET, is_required=True)
+            for it in self.fields()
+        ]
+
+    def actor_key(self, typed: str) -> str:
+        """Return the key of the actor that gets a call with this key: 007 is the number 7."""
+        is_number = self.has_numeric_key and typed.removeprefix("-").isdecimal()
+        return str(int(typed)) if is_number else typed
+
     def shown(self, value: Any, *, is_input: bool = False) -> Any:
-        """A result, or an input, without what is sensitive."""
+        """Return a result or an input with its sensitive parts masked."""
         schema = self.input_schema if is_input else self.output_schema
         return masked(value, None if schema is None else msgspec.json.encode(schema))
 
     def worded(self, result: Any) -> str:
-        """`text_of` a result, which says what is left out of a long one."""
+        """Like `text_of`, but shorten a long result, and say how much is left out."""
         shown = self.shown(result)
         return whole(literal(shown) if isinstance(shown, str) else self.text_of(result))
 

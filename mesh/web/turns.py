@@ -37,7 +37,7 @@ class Turn:
         self.update(task)
 
     def update(self, task: Row) -> None:
-        """Takes the call after it has changed."""
+        """Replace the call with its newer state."""
         self.task, is_done = task, task["state"] == "done"
         self.may_have_parts = self.skill.streams and bool(task["history"]) and not is_done
         if is_done:
@@ -64,7 +64,7 @@ class Turn:
             self.may_have_parts = False
 
     def messages(self) -> list[Row]:
-        """What was said, and what has been answered."""
+        """Return the person's message, and the answer so far."""
         task, given, state = self.task, self.task["input"], self.task["state"]
         said = given.get(self.skill.message_input, "") if isinstance(given, dict) else given
         text = "(This message is not stored, or is too large to show.)" if said is None else said
@@ -106,6 +106,11 @@ class Turns:
     def unfinished(self) -> list[Row]:
         """The calls that have not ended, oldest first."""
         return [each.task for each in self._turns.values() if not each.task["settled"]]
+
+    @property
+    def newest(self) -> Row | None:
+        """The latest call of this page, if there is one."""
+        return next((each.task for each in reversed(self._turns.values())), None)
 
     def clear(self) -> None:
         """Forgets all calls, and draws nothing more until the next `read`."""

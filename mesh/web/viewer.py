@@ -66,6 +66,7 @@ class Viewer:
         skills: the names of those that are hosted.
         has_other_hosts: whether some peers of the mesh are on other machines.
         away: the names of the members that do not run, or are suspected of that.
+        peers_running: the header's figure, such as "2 of 3", or "" while it is not known.
         grant: what the viewer's access token allows, or None for the operator.
         offers: which buttons to show. Call `read_offers` first where skills or roles matter.
     """
@@ -93,6 +94,7 @@ class Viewer:
         self._sizes: list[int] = []
         self.has_other_hosts = False
         self.away: list[str] = []
+        self.peers_running = ""
         self._status: dict[str, Any] | None = None
         self._status_at = self._questions_at = 0.0
         self._troubles: dict[Read, str] = {}
@@ -313,7 +315,7 @@ class Viewer:
             trouble = f"What is shown may be out of date: {_reason(error)}"
             self._health.text = "not connected"
             self._health.classes(replace="health bad")
-            self._status, self._status_at = None, 0
+            self._status, self._status_at, self.peers_running = None, 0, ""
             await self._disconnect()
         except Exception as error:  # a view must not look alive when it is not
             trouble = f"This view failed ({error!r}); the terminal of `mesh ui` has the details."
@@ -350,7 +352,11 @@ class Viewer:
             local = {entry.id for entry in self.folder.peers()}
             self.has_other_hosts = any(peer["id"] not in local for peer in peers)
             self.skills = sorted({it.rpartition("@")[0] for peer in peers for it in peer["skills"]})
-            self.away, said, tone = health_of(peers)
+            self.away, figure, tone = health_of(peers)
+            if figure != self.peers_running:
+                self.peers_running = figure
+                self.refresh()
+            said = f"{figure} peers · via {peers[0]['name']}"
             self._hostless.text = hostless_warning(members)
         if self._silent.text:
             said, tone = f"{said} · data is missing", "bad" if tone == "bad" else "warn"

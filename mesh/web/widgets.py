@@ -33,7 +33,7 @@ Row = tuple[str, Sequence[Cell]]
 
 @cache
 def asset(name: str) -> str:
-    """A file of the package; the cells of tables and facts share one template."""
+    """Return the text of a file in `assets`, with the template of a cell filled in."""
     content = (ASSETS / name).read_text(encoding="utf-8")
     return content.replace("<cell />", asset("cell.html")) if "<cell />" in content else content
 
@@ -44,7 +44,7 @@ def tone_of(state: str) -> str:
 
 
 def badge(state: str, note: str = "") -> Cell:
-    """A state, in its colour."""
+    """Return a cell that shows a state in its colour."""
     return {"text": state, "tone": tone_of(state), "note": note}
 
 
@@ -84,7 +84,7 @@ def trace_url(**query: str) -> str:
 
 
 def remember(path: str, **query: Any) -> None:
-    """Puts what is looked at into the address bar, for reloading and for passing on."""
+    """Put a view's filters into the address bar, so that it can be reloaded and shared."""
     words = urlencode({name: value for name, value in query.items() if value})
     ui.navigate.history.replace(f"{path}?{words}" if words else path)
 
@@ -100,7 +100,7 @@ def text(content: str = "", classes: str = "", tag: str = "p") -> TextElement:
 
 
 def code(content: str = "", classes: str = "") -> TextElement:
-    """A value, which the keyboard can scroll."""
+    """A block of preformatted text, which the keyboard can scroll."""
     return text(content, classes, "pre").props("tabindex=0")
 
 
@@ -133,7 +133,7 @@ class TimeField:
     """
 
     def __init__(self, label: str, given: str, changed: Callable[[], Any]) -> None:
-        """Takes the seconds as the address's query has them."""
+        """`given` is the initial time from the address's query, in seconds since 1970."""
         self.value = 0
         self._changed = changed
         self._take(int(given) if given.isdecimal() and len(given) < 12 else 0)
@@ -161,7 +161,7 @@ class Rows(ui.element):
     """A Quasar table with one of our templates. Its rows travel as plain data."""
 
     def __init__(self, label: str, acted: Callable[[str, str], Any] | None = None) -> None:
-        """Takes its name for screen readers, and what is told (action, key) of a row's button."""
+        """`label` is for screen readers. A row's button calls `acted(action, key)`."""
         super().__init__("q-table")
         self.props("flat hide-bottom wrap-cells separator=none row-key=key role=group")
         self.props.update({"aria-label": label, "rows": (), "pagination": {"rowsPerPage": 0}})
@@ -169,7 +169,7 @@ class Rows(ui.element):
             self.on("act", lambda event: acted(*event.args))
 
     def set(self, name: str, items: Iterable[dict[str, Any]]) -> None:
-        """Sends `rows` or `columns` where they have changed."""
+        """Send the `rows` or the `columns` to the browser, if they have changed."""
         new = tuple(items)  # NiceGUI would watch each item of a list for changes
         if new != self.props.get(name):
             self.props[name] = new
@@ -199,14 +199,14 @@ class Table(Rows):
 
 
 class Facts(Rows):
-    """Named values beside each other."""
+    """A grid of labelled values."""
 
     def __init__(self, label: str) -> None:
         super().__init__(label)
         self.classes("facts").props("grid hide-header").add_slot("item", asset("fact.html"))
 
     def show(self, facts: Mapping[str, Cell | None]) -> None:
-        """Shows those that have a value."""
+        """Show the facts that have a value."""
         self.set("rows", ({"key": name, "cells": [_cell(it)]} for name, it in facts.items() if it))
 
 
@@ -221,6 +221,7 @@ class Pager:
         self._cursors: list[Any] = []
         self._next: Any = None
         self._turned = turned
+        self._had_rows = False
         with box("bar pager"):
             self._said = text(classes="muted grow")
             self._back = button(back, lambda: self._turn(self._cursors[:-1]))
@@ -232,13 +233,21 @@ class Pager:
         """Where this page begins; None for the first."""
         return self._cursors[-1] if self._cursors else None
 
-    def show(self, said: str, following: Any) -> None:
-        """Takes a line about this page, and the cursor of the next; None where there is none."""
+    def show(self, said: str, following: Any, rows: int | None = None) -> None:
+        """Show this page's caption. `following` is the cursor of the next page, or None.
+
+        If the number of `rows` falls to zero on the last page, the page before it is shown.
+        """
+        is_emptied = self._had_rows and rows == 0 and following is None and not gaps.are_any()
+        self._had_rows = self._had_rows or bool(rows)
+        if is_emptied and self._cursors:
+            self._turn(self._cursors[:-1])
+            self._had_rows = True  # That page had rows too, and may have lost them as well.
         self._said.text, self._next = said, following
         self._back.visible, self._forth.visible = bool(self._cursors), following is not None
 
     def reset(self) -> None:
-        """Back to the first page."""
+        """Go back to the first page."""
         self._turn([])
 
     def _go_on(self) -> None:
@@ -246,5 +255,5 @@ class Pager:
             self._turn([*self._cursors, self._next])
 
     def _turn(self, cursors: list[Any]) -> None:
-        self._cursors, self._next = cursors, None
+        self._cursors, self._next, self._had_rows = cursors, None, False
         self._turned()

@@ -530,10 +530,10 @@ def _checked_file(
 
 def _check_of(schema: dict[str, Any] | None) -> Callable[[Any], str | None]:
     """Returns a function that says why an input would be refused, by the client or by a peer."""
-    from mesh.cli.inputs.input_formats import check_with_formats
     from mesh.definitions.limits import TooMuchWork
     from mesh.local.errors import Refused
     from mesh.local.ipc.value_encoding import encode_inputs
+    from mesh.runtime.input_formats import check_with_formats
 
     try:
         check = check_with_formats(schema or {})

@@ -1,11 +1,12 @@
 """The actors of the whole mesh, and one actor with its transcript, memory and turns."""
 
 import time
+from functools import partial
 from typing import Any
 
 from mesh.definitions.quantities import exact_duration, size_text
 from mesh.local.errors import Refused
-from mesh.web.forms import confirm
+from mesh.web.forms import Outdated, confirm
 from mesh.web.viewer import Viewer
 from mesh.web.views.runs import COLUMNS as RUN_COLUMNS
 from mesh.web.views.runs import KEY_LIMIT, run_row
@@ -64,7 +65,7 @@ class ActorsView:
         told = await self._viewer.ask("actors.list", actor=kind, limit=PAGE, after=after)
         rows = [_actor_row(actor) for actor in told["actors"]]
         self._table.show(rows, "No actor was found." if kind else NOTHING)
-        self._pager.show(counted(len(rows), "actor") if rows else "", told["next"])
+        self._pager.show(counted(len(rows), "actor") if rows else "", told["next"], len(rows))
 
 
 class ActorView:
@@ -73,15 +74,13 @@ class ActorView:
     def __init__(self, viewer: Viewer, kind: str, key: str) -> None:
         self._viewer = viewer
         self._type, self._key = kind, key
+        self._used = 0.0
+        """When the actor was last used, according to the page."""
         with viewer.main:
             with box("bar"):
                 text(line(f"{kind} {key}"), "grow", "h1")
                 self._chat = text("Chat", "button primary", "a")
-                self._delete = button(
-                    "Delete…",
-                    lambda: confirm(viewer, "Delete this actor", DELETING, self._deleted),
-                    "danger steady",
-                )
+                self._delete = button("Delete…", self._ask_to_delete, "danger steady")
             self._absent = text(classes="notice warn").props("role=status")
             with box("card") as self._present:
                 self._facts = Facts("About the actor")
@@ -111,7 +110,7 @@ class ActorView:
         await self.transcript.show(actor["memory"])
         self._present.visible = self._stored.visible = True
         self._delete.visible = self._viewer.offers.delete_actor(actor)
-        self._absent.text = ""
+        self._absent.text, self._used = "", actor["used"]
         holder, following = actor["holder"], next(iter(actor["queue"]), None)
         self._facts.show(
             {
@@ -129,7 +128,7 @@ class ActorView:
             row for entry in actor["memory"] for row in _memory_rows(entry, self.transcript.name)
         ]
         self._memory.show(rows, "The memory is empty.")
-        self._names.show("", actor["next"])
+        self._names.show("", actor["next"], len(rows))
 
     async def read_turns(self) -> None:
         """See `viewer.Read`."""
@@ -137,7 +136,7 @@ class ActorView:
         told = await self._viewer.ask("tasks", limit=TURNS_PAGE, everywhere=True, only=only)
         rows = [run_row(task, time.time()) for task in told["tasks"]]
         self._turns.show(rows, "No turn of this actor is stored.")
-        self._older.show("", told["next"])
+        self._older.show("", told["next"], len(rows))
         await self._offer_chat(told["tasks"])
 
     async def _offer_chat(self, turns: list[dict[str, Any]]) -> None:
@@ -150,7 +149,13 @@ class ActorView:
                 return
         self._chat.visible = False
 
-    async def _deleted(self) -> str:
+    def _ask_to_delete(self) -> None:
+        confirm(self._viewer, "Delete this actor", DELETING, partial(self._deleted, self._used))
+
+    async def _deleted(self, used: float) -> str:
+        now = await self._viewer.ask("actors.show", actor=self._type, key=self._key)
+        if now["used"] != used:
+            raise Outdated("The actor has taken another turn.")
         await (await self._viewer.client()).delete_actor(self._type, self._key)
         return "Deleted"
 

@@ -1,4 +1,4 @@
-"""The blackboard, a page at a time. What may be written is for the peer and its policies to say."""
+"""Lists, searches and edits the blackboard. The peer and its policies decide who may write."""
 
 from functools import partial
 from typing import Any
@@ -38,7 +38,7 @@ FILTER_LIMIT = 1024
 
 
 class BlackboardView:
-    """Takes what is looked for at first."""
+    """Shows one page of entries at a time, beginning with the search `wanted`."""
 
     def __init__(self, viewer: Viewer, wanted: Wanted) -> None:
         self._viewer = viewer
@@ -109,7 +109,7 @@ class BlackboardView:
         marks = [entry["value"] for entry in entries if entry["type"] == PHEROMONE]
         self._strongest = max([self._strongest, *marks])
         self._table.show(map(self._row, entries), "No match so far." if page.following else empty)
-        self._pager.show(page.said, page.following)
+        self._pager.show(page.said, page.following, len(entries))
         return SEARCH_PAUSE_S if is_search else PAUSE_S
 
     async def _read_policies(self) -> None:
@@ -159,19 +159,20 @@ class BlackboardView:
         )
 
     async def _acted(self, action: str, key: str) -> None:
-        if action == "Delete":
-            effect = f"{key} will be deleted at every peer."
-            delete, at_risk = partial(self._delete, key), partial(self._risks, key)
-            await confirm_risks(self._viewer, "Delete this entry", effect, delete, at_risk)
-        else:
-            await self._viewer.act(partial(self._open, key))
+        await self._viewer.act(
+            partial(self._ask_to_delete if action == "Delete" else self._open, key)
+        )
 
     async def _risks(self, key: str) -> list[str]:
         return await self._viewer.in_thread(lambda client: risks.of_entry(key, client.ask))
 
-    async def _delete(self, key: str) -> str:
-        await (await self._viewer.client()).board.delete(key)
-        return "Deleted"
+    async def _ask_to_delete(self, key: str) -> str:
+        found = await board_edits.open_entry(self._viewer.ask, key)
+        value = line(literal(found.entry.value))
+        effect = f"{key} will be deleted at every peer. Its value is: {value}"
+        at_risk = partial(self._risks, key)
+        await confirm_risks(self._viewer, "Delete this entry", effect, found.delete, at_risk)
+        return ""
 
     async def _open(self, key: str) -> str:
         found = await board_edits.open_entry(self._viewer.ask_typed, key)

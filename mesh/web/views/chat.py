@@ -13,6 +13,7 @@ from nicegui.events import GenericEventArguments
 from mesh.local.requests.partition_status import unheard
 from mesh.web import gaps
 from mesh.web.conversation import Conversation
+from mesh.web.fields import Field
 from mesh.web.forms import Inputs, Submitter
 from mesh.web.skills import Skill
 from mesh.web.turns import Turns
@@ -32,7 +33,7 @@ class _Composer(ui.element, component=ASSETS / "composer.js"):
 
 
 class ChatView:
-    """Takes the skill's name, and the conversation's key or "" for a new one."""
+    """Shows the conversation `key` with the skill `name`, or a new one if the key is empty."""
 
     def __init__(self, viewer: Viewer, name: str, key: str) -> None:
         self._viewer = viewer
@@ -40,6 +41,8 @@ class ChatView:
         self._submitter = Submitter(name)
         self._unsent: list[tuple[str, str]] = []
         """The key and the text of the message that is being sent, and of those that follow it."""
+        self._resumed = ""
+        """The key of the conversation whose settings the fields have been given."""
         self._heard = 0
         """The number of the last message that the browser has sent or has been given back."""
         self.turns = Turns(viewer, self._draw)
@@ -72,7 +75,7 @@ class ChatView:
         viewer = self._viewer
         await viewer.read_offers()
         self._take(await viewer.skill(f"{self._skill.skill}@"))
-        skill, key = self._skill, self._key.value or ""
+        skill, key = self._skill, self._present_key()
         if key and skill.message_input:
             only: dict[str, Any] = {"roots": True, "tags": [(TAG, key)]}
             if skill.actor:
@@ -80,6 +83,7 @@ class ChatView:
                 self._actor.props["href"] = actor_url(*only["actor"])
             earlier = await self.turns.read(skill=skill.skill, before=self._pager.cursor, **only)
             self._pager.show("", earlier)
+            self._resume(key)
             alone = "" if skill.actor else " This skill is no actor, so it gets each one alone."
             self._empty.text = "" if self.turns else gaps.unless_unknown(f"No messages yet.{alone}")
         unfinished = self.turns.unfinished
@@ -105,10 +109,29 @@ class ChatView:
         """Follows a new version of the skill. One that is away for a moment changes nothing."""
         if skill.input_schema in (None, self._skill.input_schema):
             return
-        self._skill, own = skill, (skill.message_input, skill.actor.get("key"))
-        self._settings.show([it for it in skill.fields() if it.name not in own])
+        self._skill, self._resumed = skill, ""
+        self._show_settings(skill.fields())
         self._key.props["label"] = skill.actor.get("key", "Conversation")
         self._key.value = self._key.value or self._new_key()
+
+    def _present_key(self) -> str:
+        return self._skill.actor_key(self._key.value or "")
+
+    def _show_settings(self, fields: list[Field]) -> None:
+        own = (self._skill.message_input, self._skill.actor.get("key"))
+        self._settings.show([it for it in fields if it.name not in own])
+
+    def _resume(self, key: str) -> None:
+        """Give the settings the values of a conversation's last message, when it is first read."""
+        last = self.turns.newest
+        if key == self._resumed or (last is None and gaps.are_any()):
+            return
+        self._resumed, skill = key, self._skill
+        if last is not None and isinstance(last["input"], dict):
+            names = {field.name for field in skill.fields()} & last["input"].keys()
+            self._show_settings(skill.fields({name: last["input"][name] for name in names}))
+        elif last is not None:
+            self._show_settings(skill.blank_fields())
 
     def _against_sending(self, key: str) -> str:
         skill = self._skill
@@ -156,7 +179,7 @@ class ChatView:
         unsent, (number, said) = self._unsent, event.args
         if not self._is_new(number):
             return
-        unsent.append((self._key.value or "", str(said)))
+        unsent.append((self._present_key(), str(said)))
         if len(unsent) > 1:
             return
         self._problem.text = ""

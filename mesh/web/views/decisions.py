@@ -93,7 +93,7 @@ class DecisionsView:
             rows.append((each.name, cells))
         self._table.show(rows, NOTHING)
         following = first + PAGE if len(known) > first + PAGE else None
-        self._pager.show(counted(len(known), "decision") if known else "", following)
+        self._pager.show(counted(len(known), "decision") if known else "", following, len(known))
 
 
 class DecisionView:

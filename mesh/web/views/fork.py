@@ -8,7 +8,7 @@ from nicegui import ui
 from mesh.local.errors import Refused
 from mesh.local.wording.fork_preview import consequences
 from mesh.web.fields import fields_of
-from mesh.web.forms import dialog, form
+from mesh.web.forms import Outdated, dialog, form
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import button, run_url, text
 from protocols.tasks.state.steps import is_undo
@@ -19,6 +19,8 @@ VERSION = {
 }
 LASTING = ("NotForkable", "NoHistory", "UnknownStep", "TooLarge")
 """The refusals that neither another version nor another try would avoid."""
+AGREED = ("version", "unrepeatable")
+"""The parts of a fork's plan that must not change between its preview and its start."""
 PURPOSE = (
     "A new run reuses the recorded results of the earlier steps, and runs this one and all later "
     "ones."
@@ -37,7 +39,7 @@ class ForkButton:
         self._button.visible = False
 
     async def show(self, task: dict[str, Any], place: str) -> None:
-        """Takes a workflow, and the place of one of its steps or "" for none."""
+        """Offer a fork of a workflow from the step at `place`, or none if that is empty."""
         is_offered = bool(place) and not is_undo(place) and self._viewer.offers.fork(task)
         tried = is_offered and (task["task"], place, task["state"], task["attempts"])
         if tried != self._tried:
@@ -74,6 +76,9 @@ def _confirm(viewer: Viewer, wanted: dict[str, Any], plan: dict[str, Any]) -> No
     repeats = bool(plan["unrepeatable"])
 
     async def start(_: Any) -> str:
+        now = await viewer.ask("fork", **wanted, dry_run=True)
+        if any(now[name] != plan[name] for name in AGREED):
+            raise Outdated("\n".join(consequences(now)))
         told = await viewer.ask("fork", **wanted, repeat=repeats)
         ui.navigate.to(run_url(told["task"]))
         return "Forked"

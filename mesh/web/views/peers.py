@@ -1,6 +1,6 @@
 """The mesh: its peers, its partitions, who hears whom, and what `mesh doctor` finds.
 
-Peers of this machine are asked in turns; of the others there is what gossip tells.
+The peers of this machine are asked in turn. The states of the others come from gossip.
 """
 
 import asyncio
@@ -46,7 +46,7 @@ CHECKING = "Checking…"
 
 
 class PeersView:
-    """Takes what gives the findings of `mesh doctor`."""
+    """Shows the mesh. `examine` returns the findings of `mesh doctor`."""
 
     def __init__(self, viewer: Viewer, examine: Examine) -> None:
         self._viewer = viewer
@@ -137,7 +137,7 @@ class PeersView:
         here = " on this host" if len(local) < len(peers) else ""
         self._facts.show(
             {
-                "Peers alive": f"{states.count('alive')} of {len(peers)}",
+                "Peers alive": self._viewer.peers_running or gaps.NO_FIGURE,
                 "Partitions healthy": f"{healthy} of {len(partitions)}"
                 if partitions
                 else gaps.NO_FIGURE,
@@ -159,7 +159,7 @@ class PeersView:
         self._viewer.refresh()
 
     async def read_findings(self) -> float:
-        """Apart from `read`, since `doctor` waits for peers that do not answer."""
+        """Run the doctor. This is not part of `read`, because it waits for silent peers."""
         if time.monotonic() >= self._examine_at:
             self._examine_at = time.monotonic() + EXAMINE_S
             findings = await asyncio.to_thread(self._examine)

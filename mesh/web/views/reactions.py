@@ -31,7 +31,7 @@ class ReactionsView:
         rows = [row_of(each) for each in found[first : first + PAGE]]
         self._table.show(rows, NOTHING)
         count = counted(len(found), "reaction") if found else ""
-        self._pager.show(count, first + PAGE if first + PAGE < len(found) else None)
+        self._pager.show(count, first + PAGE if first + PAGE < len(found) else None, len(rows))
 
 
 def row_of(row: dict[str, Any]) -> Row:

@@ -149,7 +149,7 @@ class RunsView:
         said = counted(len(tasks), "task" if given["children"] else "run") if tasks else ""
         if said and found.following:
             said += ", and there are older ones" if is_full else f" so far. {SEARCH_ON}"
-        self._pager.show(said, found.following)
+        self._pager.show(said, found.following, len(tasks))
         self._offer_skills({given["skill"], *(task["skill"].rpartition("@")[0] for task in tasks)})
         return 1 if any(task["state"] == "running" for task in tasks) else None
 

@@ -58,7 +58,7 @@ class SkillsView:
         rows = [await self._row(name) for name in names[first : first + PAGE]]
         self._table.show(rows, "No skill was found." if wanted else NOTHING)
         following = first + PAGE if first + PAGE < len(names) else None
-        self._pager.show(counted(len(names), "skill") if names else "", following)
+        self._pager.show(counted(len(names), "skill") if names else "", following, len(rows))
 
     async def _row(self, name: str) -> Row:
         skill = await self._viewer.skill(f"{name}@")

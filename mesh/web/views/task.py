@@ -4,6 +4,7 @@ import asyncio
 import re
 import secrets
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from nicegui import ui
@@ -14,7 +15,7 @@ from mesh.local.values.sensitive import MASK
 from mesh.local.wording.bids import bidder_of, error_cost_of, figures_of
 from mesh.web.callers import sees_everything
 from mesh.web.fields import fields_of
-from mesh.web.forms import Submitter, confirm, dialog, form
+from mesh.web.forms import Outdated, Submitter, confirm, dialog, form
 from mesh.web.offers import is_workflow
 from mesh.web.skills import Skill
 from mesh.web.typed_edits import with_types_of
@@ -41,6 +42,9 @@ from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.lifecycle.redrive_plan import ADVICE, NEEDS_WORD
 
 NO_INPUT = "The input is not stored, or is too large to show."
+INPUTS_UNKNOWN = (
+    "The inputs of that run are not stored, or cannot be shown. Enter each of them again."
+)
 ENDS = {
     "limited": "met a usage limit",
     "away": "suspended",
@@ -67,32 +71,33 @@ def _reason_in(told: dict[str, Any]) -> str:
     return str(told["refused"][0]["reason"]) if told["refused"] else "no peer has answered"
 
 
+def _awaited_by(task: dict[str, Any]) -> dict[tuple[Any, str], str]:
+    """Return the names of the messages that a task waits for, by each wait's start and place."""
+    waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
+    return {(step["begun"], step["place"]): step["label"] for step in waits}
+
+
 class Steering:
-    """Cancel, redrive, send and run again, where each applies; `noun` is "run" or "task"."""
+    """The buttons that cancel, redrive, send to and rerun a task. `noun` is "run" or "task"."""
 
     def __init__(self, viewer: Viewer, noun: str) -> None:
         self._viewer = viewer
         self._shown: tuple[str, float | None, str] = ("", None, "")
         self._task = ""
         self._objection = ""
-        self._awaited = ""
-        """The name of a message that the task waits for."""
-        effect = f"This stops the {noun} on whichever peer it runs, and cancels its child tasks."
+        self._seen: dict[str, Any] = {}
+        """The task as it is shown. A dialog keeps the state that it was opened on."""
         with box("bar") as self.element:
             self._redrive = button("Redrive", self._ask_for_redrive, "primary steady")
             self._send = button("Send a message…", self._ask_for_message, "steady")
             self._again = button("Run again…", lambda: viewer.act(self._ask_for_inputs), "steady")
             self._obstacle = text("Open the blocking task", "button", "a")
-            self._cancel = button(
-                "Cancel…",
-                lambda: confirm(viewer, f"Cancel this {noun}", effect, self._cancelled),
-                "danger steady",
-            )
+            self._cancel = button("Cancel…", lambda: self._ask_to_cancel(noun), "danger steady")
         self.refusal = text(classes="notice bad").props("role=alert")
 
     def show(self, task: dict[str, Any]) -> None:
-        """Takes the task that they are for."""
-        self._task = task["task"]
+        """Show the buttons that apply to a task."""
+        self._task, self._seen = task["task"], task
         offers = self._viewer.offers
         objection = offers.against_redrive(task)
         self._again.visible = offers.run_again(task)
@@ -102,8 +107,6 @@ class Steering:
         self._cancel.visible = offers.cancel(task)
         self._redrive.visible = offers.redrive(task) and ADVICE not in self._objection
         self._send.visible = offers.send(task)
-        waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
-        self._awaited = next((step["label"] for step in waits), "")
 
     def _explain(self, objection: str) -> None:
         """Says why there is no redrive, and leads to the child or the fork that is the reason."""
@@ -117,20 +120,35 @@ class Steering:
 
     def _ask_for_message(self) -> None:
         # With one key for the dialog, a second try after a timeout does not deliver it twice.
-        task, key = self._task, secrets.token_urlsafe()
+        task, key, awaited = self._task, secrets.token_urlsafe(), _awaited_by(self._seen)
 
         async def send(message: dict[str, Any]) -> str:
+            # It would otherwise answer a later `receive` than the one that the person saw.
+            if seen := {wait for wait, name in awaited.items() if name == message["name"]}:
+                now = _awaited_by(await self._viewer.ask("why", task=task))
+                if seen.isdisjoint(now):
+                    name = line(message["name"])
+                    raise Outdated(f"The wait for “{name}” that you saw has ended.")
             client = (await self._viewer.client()).options(key=key)
             await client.send(task, message["name"], message.get("value"))
             return "Sent"
 
-        fields = fields_of(MESSAGE, "Message", {"name": self._awaited})
+        fields = fields_of(MESSAGE, "Message", {"name": next(iter(awaited.values()), "")})
         with dialog("Send a message", "It is stored until the workflow receives it.") as opened:
             form(self._viewer, fields, "Send", send, opened)
 
-    async def _cancelled(self) -> str:
-        task = self._task
-        state = await (await self._viewer.client()).cancel(task, "cancelled on the page")
+    async def _refuse_if_redriven(self, seen: dict[str, Any]) -> None:
+        now = await self._viewer.ask("why", task=seen["task"])
+        if now["redriven"] != seen["redriven"]:
+            raise Outdated(f"The task was redriven by {now['redriven_by'] or 'somebody'}.")
+
+    def _ask_to_cancel(self, noun: str) -> None:
+        effect = f"This stops the {noun} on whichever peer it runs, and cancels its child tasks."
+        confirm(self._viewer, f"Cancel this {noun}", effect, partial(self._cancelled, self._seen))
+
+    async def _cancelled(self, seen: dict[str, Any]) -> str:
+        await self._refuse_if_redriven(seen)
+        state = await (await self._viewer.client()).cancel(seen["task"], "cancelled on the page")
         if not state:
             raise ValueError("The task's leader has not answered: try again.")
         if state == "compensating":
@@ -142,12 +160,13 @@ class Steering:
         self._explain("")
         await self._viewer.act(self._redriven, self.refusal.set_text)
 
-    def _ask_about_repeating(self, task: str, doubt: str) -> None:
+    def _ask_about_repeating(self, seen: dict[str, Any], doubt: str) -> None:
         """Lets a person say whether work that may have had its effect runs again."""
 
         async def redrive(choice: dict[str, Any]) -> str:
+            await self._refuse_if_redriven(seen)
             told = await (await self._viewer.client()).redrive(
-                task, repeat=choice["repeat"] == AGAIN
+                seen["task"], repeat=choice["repeat"] == AGAIN
             )
             if not told["redriven"]:
                 raise ValueError(f"The task cannot be redriven: {_reason_in(told)}")
@@ -165,12 +184,12 @@ class Steering:
             )
 
     async def _redriven(self) -> str:
-        task = self._task  # The reader may pick another one before the answer comes.
+        task, seen = self._task, self._seen  # The reader may pick another before the answer comes.
         told = await (await self._viewer.client()).redrive(task)
         if not told["redriven"]:
             why = _reason_in(told)
             if NEEDS_WORD in why and self._viewer.offers.may_operate:
-                self._ask_about_repeating(task, why.partition(NEEDS_WORD)[0])
+                self._ask_about_repeating(seen, why.partition(NEEDS_WORD)[0])
             elif task == self._task:
                 self._explain(why)
             else:
@@ -199,9 +218,11 @@ class Steering:
         said = "This runs the newest version, with the same principal, budget and labels."
         if self._viewer.grant is not None:
             said = "This runs the newest version, with your token's principal and budget."
-        given = None if task["input"] == MASK else plain_value(task["input"])
+        is_known = task["input"] not in (None, MASK)
+        fields = skill.fields(plain_value(task["input"])) if is_known else skill.blank_fields()
         with dialog(f"Run {name} again", said) as opened:
-            form(self._viewer, skill.fields(given), "Run", start, opened)
+            text("" if is_known or not fields else INPUTS_UNKNOWN, "notice warn")
+            form(self._viewer, fields, "Run", start, opened)
         return ""
 
 
@@ -233,7 +254,7 @@ class TaskCard:
             self._answers = AnswersTable(viewer)
 
     async def show(self, task: dict[str, Any], is_top: bool, parent: dict[str, Any] | None) -> None:
-        """Takes a task as `mesh why` has it, and its parent if that is shown too."""
+        """Show a task from an answer to ``why``. `parent` is None unless it is on the page too."""
         calls = parent["journal"] if parent is not None and is_workflow(parent) else ()
         places = (it["place"] for it in calls if it["task"] == task["task"] and not it["role"])
         await self._fork.show(parent or {}, next(places, ""))

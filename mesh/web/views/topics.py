@@ -32,7 +32,7 @@ class TopicsView:
         rows = [_row(each) for each in found[first : first + PAGE]]
         self._table.show(rows, "No topic was found." if self._name else NOTHING)
         topics = counted(len({each["topic"] for each in found}), "topic") if found else ""
-        self._pager.show(topics, first + PAGE if first + PAGE < len(found) else None)
+        self._pager.show(topics, first + PAGE if first + PAGE < len(found) else None, len(rows))
 
 
 def _row(row: dict[str, Any]) -> Row:

@@ -1,12 +1,15 @@
 """Saving an entry undoes nobody's write, on a simulated peer."""
 
+import asyncio
 import json
 from datetime import date, datetime
 from decimal import Decimal
+from functools import partial
 from zoneinfo import ZoneInfo
 
 import pytest
 
+from protocols.blackboard.keys import TYPES
 from tests.support.web import editing
 
 
@@ -62,6 +65,33 @@ def test_parts_merge_with_others_but_undo_none_and_revive_nothing(editor):
     editor.board.delete("a/count")
     with pytest.raises(ValueError, match="was deleted"):
         editor.save(count, "5", call="increment")
+
+
+WRITES = {
+    "register": lambda board, n: board.put("a/k", n),
+    "multivalue": lambda board, n: board.put("a/k", n, type="multivalue"),
+    "counter": lambda board, n: board.increment("a/k", n),
+    "set": lambda board, n: board.add("a/k", n),
+    "map": lambda board, n: board.set("a/k", "field", n),
+    "log": lambda board, n: board.append("a/k", n),
+    "pheromone": lambda board, n: board.deposit("a/k", n),
+}
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_a_delete_takes_only_the_version_that_was_opened(editor, kind):
+    write = partial(WRITES[kind], editor.board)
+    write(1)
+    early = editor.open("a/k")
+    write(2)
+    late = editor.open("a/k")
+    for opened in (early, late):
+        editor.before_write = partial(write, 3)
+        with pytest.raises(ValueError, match="was changed"):
+            asyncio.run(opened.delete())
+    editor.before_write, opened = lambda: None, editor.open("a/k")
+    editor.mesh.run(5)
+    assert (asyncio.run(opened.delete()), editor.board.entry("a/k")) == ("Deleted", None)
 
 
 def test_a_new_entry_replaces_none(editor):

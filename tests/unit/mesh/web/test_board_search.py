@@ -2,6 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 
@@ -9,6 +10,10 @@ from mesh import Agent, Edits
 from mesh.testing import LocalMesh
 from mesh.web import board_search
 from mesh.web.board_search import Wanted, find
+
+
+def number_of(entry):
+    return entry["value"]["n"] if isinstance(entry["value"], dict) else entry["key"]
 
 
 @pytest.fixture
@@ -19,7 +24,7 @@ def pages(monkeypatch):
     def read(cursor=None, **wanted):
         page = asyncio.run(find(ask, Wanted(**wanted), cursor))
         rest = read(page.following, **wanted) if page.following else []
-        return [[each["value"]["n"] for each in page.entries], *rest]
+        return [[number_of(each) for each in page.entries], *rest]
 
     for name, value in {"PAGE": 2, "SCANNED_LIMIT": 3, "RANKED_LIMIT": 4}.items():
         monkeypatch.setattr(board_search, name, value)
@@ -28,6 +33,8 @@ def pages(monkeypatch):
         for n in range(6):
             edits.put(f"docs/{n}", {"n": n, "is": "refund" if n == 4 else "x"}, embedding=[n, 1])
         edits.put("texts/ÉTÉ", {"n": 6, "is": 'E\u0301cole: say "hi" to C:\\Straße'})
+        edits.put("sums/inner", {"n": 7, "rate": 1e-7, "most": 1e22, "price": Decimal("19.90")})
+        edits.put("sums/rate", 1e-7).put("sums/total", 0.1 + 0.2)
         mesh.client.board.write(edits)
         yield read
 
@@ -41,6 +48,26 @@ def test_an_exact_text_is_looked_for_in_a_bounded_number_of_entries_at_a_time(pa
 def test_an_exact_text_is_found_as_it_is_shown_in_any_case(pages, text):
     assert pages(text=text, prefix="texts/") == [[6]]
     assert pages(text=f"{text}x", prefix="texts/") == [[]]
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ("1e-07", [7, "sums/rate"]),
+        ("1e-7", [7, "sums/rate"]),
+        ('"most": 1e+22', [7]),
+        ('"price": "19.90"', [7]),
+        ("0.30000000000000004", ["sums/total"]),
+        ("1e-08", []),
+    ],
+)
+def test_a_number_is_found_as_a_list_or_a_form_spells_it(pages, text, found):
+    assert pages(text=text, prefix="sums/") == [found]
+
+
+def test_a_filter_with_a_key_twice_is_refused(pages):
+    with pytest.raises(ValueError, match="'n' comes twice"):
+        pages(where='{"n": 1, "n": 2}')
 
 
 def test_words_fields_and_similar_entries_are_found_through_the_index(pages):

@@ -1,5 +1,7 @@
 """Forms from schemas, and values in words."""
 
+from dataclasses import dataclass
+from datetime import date
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -18,6 +20,19 @@ class Order(msgspec.Struct):
     size: Literal["s", "m"] = "m"
     is_gift: bool = False
     tags: list[str] = []
+
+
+@dataclass
+class Parcel:
+    weight: int
+    is_fragile: bool = False
+    sent: date | None = None
+
+
+class Delivery(msgspec.Struct):
+    parcels: list[Parcel]
+    on: date
+    notes: dict[str, str] = {}
 
 
 class Options(msgspec.Struct):
@@ -113,3 +128,26 @@ def test_values_are_cut_and_say_so():
     assert line("x" * 999) == "x" * LINE_LIMIT + "…"
     assert line({"a": [float("nan"), b"\0"]}) == '{"a": [NaN, "AA=="]}'
     assert [*map(duration, (-1, 0.0012, 12.3, 5400))] == ["0 ms", "1.2 ms", "12 s", "1.5 h"]
+
+
+@pytest.mark.parametrize(
+    ("parcels", "on", "fault"),
+    [
+        ('[{"weight": 1, "is_fragil": true}]', "2027-02-28", "parcels.0: .*'is_fragil'"),
+        ('[{"weight": 1}]', "2027-02-30", 'on: "2027-02-30" is not a "date"'),
+        ('[{"weight": 1, "sent": "soon"}]', "2027-02-28", "parcels.0.sent: "),
+        ('[{"weight": 1, "weight": 2}]', "2027-02-28", "'weight' comes twice"),
+    ],
+)
+def test_a_form_refuses_the_mistakes_that_a_peer_lets_through(parcels, on, fault):
+    fields = fields_of(msgspec.json.schema(Delivery), "")
+    with pytest.raises(ValueError, match=fault):
+        value_of(fields, [parcels, on, "{}"])
+    assert value_of(fields, ['[{"weight": 1}]', "2027-02-28", '{"any": "key"}'])["notes"]
+
+
+def test_a_masked_value_does_not_fall_back_to_its_default():
+    given = {"nickname": MASK}
+    fields = fields_of(msgspec.json.schema(Options), "", given, may_be_masked=True)
+    with pytest.raises(ValueError, match="nickname: this field is required"):
+        value_of(fields, [field.text for field in fields])

@@ -9,9 +9,9 @@ def peer(name, state, *skills):
 
 def test_a_local_peer_that_has_just_died_is_not_counted_although_gossip_has_it_alive():
     peers = [peer("a", "alive"), peer("b", "alive", "sum@1"), peer("c", "alive")]
-    assert health_of(peers) == ([], "3 of 3 peers · via a", "good")
+    assert health_of(peers) == ([], "3 of 3", "good")
     found = as_found(peers, {"b": "down", "c": "paused"})
-    assert health_of(found) == (["b", "c"], "1 of 3 peers · via a", "bad")
+    assert health_of(found) == (["b", "c"], "1 of 3", "bad")
     assert "sum (last hosted by b)" in hostless_warning(found)
 
 

@@ -10,7 +10,7 @@ import pytest
 from pydantic import BaseModel
 
 from mesh.agent.signatures.signature import InvalidInput
-from mesh.cli.inputs.input_formats import check_with_formats
+from mesh.runtime.input_formats import check_with_formats
 from tests.support.values.signatures import read, signature_of
 
 

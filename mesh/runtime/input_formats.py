@@ -1,7 +1,7 @@
 """Checks the dates, UUIDs and similar texts in inputs as the worker that gets them would.
 
 To JSON Schema a format is only a note, so a peer accepts any text as a date, and the task fails
-when its worker converts it. `mesh map` must know that before it submits the first input.
+when its worker converts it. `mesh map` and the web UI's forms must know that before they submit.
 """
 
 import json
