@@ -26,7 +26,8 @@ TAKES: dict[str, dict[str, dict[str, Any]]] = {
     "log": {"append": {"item": ANY}},
     PHEROMONE: {"deposit": {"amount": {"type": "number"}}},
 }
-"""By type of entry: the calls of `Edits` that change a part of it, and what they take."""
+"""For each type of entry, the methods of `Edits` that change a part of it, with the schemas of
+their arguments."""
 UNCHANGED = "Nothing was changed"
 
 
@@ -41,7 +42,8 @@ class OpenedEntry:
         self._typed = {"value": values[0]} if len(values) == 1 else {}
         self._fields = value if self.entry.type == MAP else {}
         self._given = plain_value(self._typed)
-        """What the form for its whole value begins with. Concurrent values give it nothing."""
+        """The initial contents of the form for the entry's whole value. It is empty if the entry
+        has several concurrent values."""
 
     @property
     def shows_value(self) -> bool:
@@ -49,7 +51,7 @@ class OpenedEntry:
         return bool(self._given) and "put" in self.forms()
 
     def forms(self) -> dict[str, list[Field]]:
-        """Return the fields of each call that can change it."""
+        """Return the form fields of each `Edits` method that can change the entry."""
         if self.entry.type not in WHOLE_VALUES:
             return {call: _fields(takes) for call, takes in TAKES.get(self.entry.type, {}).items()}
         if notation.written(self._given) is None:
@@ -106,7 +108,7 @@ async def open_entry(ask: Ask, key: str) -> OpenedEntry:
 
 
 def new_fields(key: str) -> list[Field]:
-    """Return the fields for `create`, with the beginning of a key."""
+    """Return the form fields for `create`, with the key prefilled with `key`."""
     return _fields({"key": TEXT, "value": ANY}, {"key": key} if key else {})
 
 

@@ -26,7 +26,8 @@ _HOLDS = (
 """SQLite writes a value that is a float in a way of its own, so that is compared as a number."""
 _EXACT = f"select key {_FROM} and {_HOLDS} order by key"
 _SPACING = re.compile(r'(?<=[:,]) (?=["\d\[{-]|true|false|null)')
-"""What the page puts between the parts of a value, and the stored JSON lacks."""
+"""Matches the spaces that the page shows between the parts of a value, and that the stored JSON
+lacks."""
 _FLOAT = re.compile(r"(?<![\w.])-?\d+(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)(?![\w.])", re.ASCII | re.I)
 _DECIMAL = re.compile(r'"(-?\d+(?:\.\d+)?(?:E[+-]\d+)?)"(?!:)', re.ASCII)
 """The page shows a decimal as a text, and the stored JSON has it as a number."""
@@ -35,7 +36,7 @@ Ask = Callable[..., Awaitable[Any]]
 
 
 class Wanted(NamedTuple):
-    """What a person looks for, as the page's address has it.
+    """A search of the blackboard, as the query of the page's address gives it.
 
     Attributes:
         where: A filter, as JSON.

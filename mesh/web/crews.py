@@ -1,4 +1,4 @@
-"""What the pages of a crew read and do. Each function blocks, so a view runs it in a thread."""
+"""Reads the data for the pages of a crew. Each function blocks, so a view runs it in a thread."""
 
 import shlex
 import time
@@ -19,11 +19,12 @@ from mesh.web.wording import line
 
 NO_CREW = "No crew has run in this mesh.\nStart one with “mesh crew run”, and it appears here."
 FOLLOW_S, FOLLOW_FACTOR = 1.0, 5
-"""An item under way is read again after this time, or this many times as long as that took."""
+"""An item that is under way is read again after `FOLLOW_S`, or after `FOLLOW_FACTOR` times the
+duration of the last read if that is longer."""
 
 
 class Overview(NamedTuple):
-    """A crew's items.
+    """The items and the bill of one crew, for its overview page.
 
     Attributes:
         crews: All crews of the mesh, the latest first.
@@ -93,7 +94,7 @@ def read_waiting(client: Client) -> list[tuple[Header, Row]]:
 
 
 def inspect(client: Client, crew: str, id: str, known: Inspection | None) -> Inspection:
-    """Return an item. That is `known` if nothing has changed, because its blobs can be large.
+    """Read an item's details, or return `known` if unchanged, because its blobs can be large.
 
     Raises:
         CrewError: There is no such crew or item.

@@ -1,4 +1,4 @@
-"""The part of a diff or a transcript that a browser gets, and what that part leaves out."""
+"""Cuts a diff or a transcript to the part that a browser gets, and says what was left out."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -88,7 +88,7 @@ def _class_of(line: str, is_hunk: bool) -> str:
 
 
 def tail_of(lines: Sequence[str]) -> tuple[str, str]:
-    """Return the end of some lines, and a sentence that says so, or "" if that is all of them."""
+    """Return the last lines as one text, and a note that says so, or "" if nothing was cut."""
     last = without_colours("\n".join(lines[-LINES_LIMIT:]))
     if len(last) > TAIL_CHARACTERS:
         return last[-TAIL_CHARACTERS:], f"These are the last {TAIL_CHARACTERS:,} characters."

@@ -25,7 +25,7 @@ from mesh.web import notation
 from mesh.web.wording import as_json, line
 
 FIELDS_LIMIT = 50
-"""An object with more properties is one field of JSON."""
+"""The most fields of a form. An object with more properties gets a single JSON field."""
 REFERENCES_LIMIT = 16
 EXAMPLE_DEPTH, EXAMPLE_PROPERTIES = 3, 8
 EXAMPLES: dict[str, Any] = {
@@ -71,7 +71,7 @@ class Field(msgspec.Struct, frozen=True):
 
     @property
     def may_be_empty(self) -> bool:
-        """Whether a number, a choice or JSON can be cleared."""
+        """Whether the person may clear this field, if it holds a number, a choice or JSON."""
         return self.is_nullable or not (self.is_required or self.has_default)
 
     def read(self, text: str) -> Any:
@@ -211,7 +211,7 @@ def _example(schema: Any, root: dict[str, Any], depth: int) -> Any:
 
 
 def _resolved(schema: Any, root: dict[str, Any]) -> tuple[dict[str, Any], bool]:
-    """A schema with its references followed and "or null" taken off; and whether it had that."""
+    """Resolve a schema's references, and remove "or null". Also return whether it allowed null."""
     is_nullable = False
     found = dict(schema) if isinstance(schema, dict) else {}
     for _ in range(REFERENCES_LIMIT):

@@ -1,4 +1,4 @@
-"""Forms and dialogs: what people fill in or confirm before the mesh is changed."""
+"""The forms and dialogs that people fill in or confirm before the mesh is changed."""
 
 import secrets
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -14,9 +14,9 @@ from mesh.web.widgets import box, button, text
 from mesh.web.wording import line, warnings_text
 
 Send = Callable[[Any], Awaitable[str]]
-"""Takes the value of a form, and says what was done."""
+"""A function that acts on the value of a form, and returns a message for the person."""
 Risks = Callable[[], Awaitable[list[str]]]
-"""Finds out what an action would put at risk now."""
+"""A function that returns a warning for each thing that an action would put at risk now."""
 
 
 class Outdated(ValueError):
@@ -37,7 +37,7 @@ class Submitter:
         self._unconfirmed: tuple[Any, str] = (None, "")
 
     async def submit(self, client: AsyncClient, inputs: Any) -> str:
-        """Returns the id of the task."""
+        """Submits a call with these inputs, and returns the id of its task."""
         if not isinstance(inputs, dict):
             raise ValueError('The inputs must be a JSON object, such as {"text": "hello"}')
         if inputs != self._unconfirmed[0]:
@@ -75,7 +75,7 @@ class Inputs:
         self._box.visible = bool(fields)
 
     def value(self) -> Any:
-        """See `value_of`."""
+        """Returns the value that the controls hold, as `value_of` reads it."""
         texts = [control.value or "" for _, control in self._controls]
         return value_of([field for field, _ in self._controls], texts)
 
@@ -171,7 +171,7 @@ def confirm(viewer: Viewer, verb: str, effect: str, act: Callable[[], Awaitable[
 async def confirm_risks(
     viewer: Viewer, verb: str, effect: str, act: Callable[[], Awaitable[str]], risks: Risks
 ) -> None:
-    """Like `confirm`, but its button comes with the risks, and is refused if there are new ones."""
+    """Like `confirm`, but lists the risks first, and refuses to act if new ones have appeared."""
     stated: list[str] = []
 
     async def act_as_stated(_: Any) -> str:

@@ -9,7 +9,7 @@ PRESENT = ("alive", "suspect")
 
 
 def as_found(peers: Iterable[dict[str, Any]], absent: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Corrects what gossip says of peers with the states of those that are `absent`, by id."""
+    """Returns gossip's list of peers, with the states in `absent`, by id, taking precedence."""
     return [
         peer | {"state": absent[peer["id"]]}
         if peer["id"] in absent and peer["state"] != "left"

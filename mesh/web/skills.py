@@ -1,4 +1,4 @@
-"""A skill's schemas, and what they mean for forms, chats and masking."""
+"""A skill's schemas, from which the web UI derives its forms, its chats and its masking."""
 
 from typing import Any
 
@@ -25,23 +25,23 @@ class Skill(msgspec.Struct):
 
     @property
     def streams(self) -> bool:
-        """Whether its handler yields."""
+        """Whether the skill's handler yields its result in parts."""
         return bool(terms_of(self.input_schema).get("stream"))
 
     @property
     def has_secrets(self) -> bool:
-        """Whether its input or its result may have a sensitive part."""
+        """Whether the skill's input or result may have a sensitive part."""
         schemas = [self.input_schema, self.output_schema]
         return None in schemas or is_marked(msgspec.json.encode(schemas).decode())
 
     @property
     def actor(self) -> dict[str, Any]:
-        """The ``type`` of its actor and the name of the ``key`` input, or nothing."""
+        """The ``type`` of the skill's actor and the name of its ``key`` input, or an empty dict."""
         return terms_of(self.input_schema).get("actor") or {}
 
     @property
     def has_numeric_key(self) -> bool:
-        """Whether its actor's key must be given as a number."""
+        """Whether the key of the skill's actor must be given as a number."""
         return any(it.name == self.actor.get("key") and it.kind == "number" for it in self.fields())
 
     @property
@@ -82,7 +82,7 @@ class Skill(msgspec.Struct):
         return whole(literal(shown) if isinstance(shown, str) else self.text_of(result))
 
     def text_of(self, result: Any) -> str:
-        """A result, or the parts of a stream so far, as masked text."""
+        """Returns a result, or the parts of a stream so far, as masked text."""
         shown = self.shown(result)
         are_parts = self.streams and isinstance(shown, list)
         are_words = are_parts and all(isinstance(part, str) for part in shown)

@@ -22,7 +22,7 @@ NOTES = {"running": "answering…", "cancelled": "stopped", "dead": "failed"}
 
 
 class Turn:
-    """One call.
+    """One call in a conversation: a person's message, and the answer to it.
 
     Attributes:
         task: The call as `mesh why` has it.
@@ -127,7 +127,7 @@ class Turns:
         return told["next"]
 
     async def read_parts(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the next parts of all streaming answers, as a `viewer.Read`."""
         await self._streaming.wait()
         if behind := [each for each in self._turns.values() if each.may_have_parts]:
             await asyncio.gather(*map(self._follow, behind))

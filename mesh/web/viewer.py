@@ -45,7 +45,7 @@ CALM_S = 3.0
 AT_ONCE = 0.03
 """A reading that does its own waiting returns this, and is then repeated at once."""
 FIRST_S = 0.4
-"""How long the first picture waits for its data."""
+"""How long the first rendering of a page waits for its data."""
 HEALTH_S = 0.5
 """How often the processes of this machine's peers are looked at."""
 ANSWER_S = 15.0
@@ -54,7 +54,8 @@ TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)
 TELL_VISIBILITY = """const tell = () => emitEvent('hidden', document.hidden);
 document.onvisibilitychange = tell; tell();"""
 Read = Callable[[], Awaitable[float | None]]
-"""Updates a part of a view. It may return the most seconds to wait before it is called again."""
+"""A *reading*: a function that reads data and updates a part of a view. It may return the most
+seconds to wait before it is called again."""
 T = TypeVar("T")
 
 
@@ -342,7 +343,7 @@ class Viewer:
         return None
 
     async def _show_health(self) -> float:
-        """Asks the mesh nothing, so that it also shows a peer that hangs, or has just died."""
+        """Shows the mesh's health without a request, so that it also works if a peer hangs."""
         if (status := self._status) is None:
             return HEALTH_S
         said, tone = "connected", "good"
@@ -365,7 +366,7 @@ class Viewer:
         return HEALTH_S
 
     async def _read_questions(self) -> float | None:
-        """Also finds out for every view whether all partitions answer."""
+        """Counts the open questions, which also shows every view whether all partitions answer."""
         if time.monotonic() < self._questions_at:
             return PAUSE_S
         self.count_questions(await self.ask("questions", limit=1))

@@ -27,7 +27,7 @@ TONES = {
     ),
 }  # fmt: skip
 Cell = str | dict[str, Any]
-"""A text, or the keys that `assets/cell.html` knows."""
+"""A cell of a table: a text, or a dict with the keys that `assets/cell.html` knows."""
 Row = tuple[str, Sequence[Cell]]
 
 
@@ -39,7 +39,7 @@ def asset(name: str) -> str:
 
 
 def tone_of(state: str) -> str:
-    """The class that colours a state."""
+    """Returns the CSS class that colours a state."""
     return next((tone for tone, states in TONES.items() if state in states), "plain")
 
 
@@ -49,37 +49,37 @@ def badge(state: str, note: str = "") -> Cell:
 
 
 def run_url(task: str) -> str:
-    """Where a task is shown within its run."""
+    """Returns the URL of the page that shows a task within its run."""
     return f"/runs/{quote(task, safe='')}"
 
 
 def failed_url(**filters: str) -> str:
-    """Where the failed runs are listed that fit some filters of `RunsView`."""
+    """Returns the URL of the list of failed runs, with further filters of `RunsView`."""
     return f"/runs?{urlencode(filters | {'state': 'failed'})}"
 
 
 def actor_url(kind: str, key: str) -> str:
-    """Where an actor is shown. A key may be any text, so it is not part of the path."""
+    """Returns the URL of an actor's page. A key may be any text, so it goes into the query."""
     return f"/actor?{urlencode({'type': kind, 'key': key})}"
 
 
 def start_url(skill: str) -> str:
-    """Where the form is that starts a skill."""
+    """Returns the URL of the form that starts a skill."""
     return f"/start?{urlencode({'skill': skill})}"
 
 
 def chat_url(skill: str, key: str = "") -> str:
-    """Where one chats with a skill. Without a key, the conversation is a new one."""
+    """Returns the URL of a chat with a skill. Without a key, it starts a new conversation."""
     return f"/chat?{urlencode({'skill': skill, 'key': key})}"
 
 
 def decision_url(ballot: str, task: str, place: str) -> str:
-    """Where a decision is shown. The step that has recorded it outlasts the electors' memory."""
+    """Returns the URL of a decision. It names the step, which outlasts the electors' memory."""
     return f"/decisions/{quote(ballot, safe='')}?{urlencode({'task': task, 'step': place})}"
 
 
 def trace_url(**query: str) -> str:
-    """Where the chain of a `key`, or the one with the id `chain`, is drawn."""
+    """Returns the URL of the trace of an entry (`key`) or of a chain (`chain`)."""
     return f"/trace?{urlencode(query)}"
 
 
@@ -90,12 +90,12 @@ def remember(path: str, **query: Any) -> None:
 
 
 def box(classes: str, tag: str = "div") -> ui.element:
-    """An element to put others into."""
+    """Creates a container for other elements."""
     return ui.element(tag).classes(classes)
 
 
 def text(content: str = "", classes: str = "", tag: str = "p") -> TextElement:
-    """An element with a text; the style sheet hides it while that is empty."""
+    """Creates an element with a text. The style sheet hides it while the text is empty."""
     return TextElement(tag=tag, text=content).classes(classes)
 
 
@@ -105,28 +105,28 @@ def code(content: str = "", classes: str = "") -> TextElement:
 
 
 def card(title: str) -> ui.element:
-    """A section with a heading."""
+    """Creates a section with a heading."""
     with box("card", "section") as section:
         section.props["aria-labelledby"] = text(title, tag="h2").html_id
     return section
 
 
 def button(label: str, act: Callable[[], Any], classes: str = "") -> TextElement:
-    """A button; `act` may be a coroutine function.
+    """Creates a button that calls `act`, which may be a coroutine function.
 
-    One that changes the mesh and can move needs the class ``steady``: see `assets/steady.js`.
+    A button that changes the mesh and can move needs the class ``steady``. See `assets/steady.js`.
     """
     return text(label, f"button {classes}", "button").props("type=button").on("click", act, [])
 
 
 def search_field(label: str, value: str, changed: Callable[[], Any], most: int = 128) -> ui.input:
-    """A field that narrows a list as one types."""
+    """Creates a field that filters a list as the person types."""
     field = ui.input(label, value=value[:most], on_change=changed)
     return field.props(f"outlined dense debounce=150 maxlength={most} type=search")
 
 
 class TimeField:
-    """A date and time, which is typed in the browser's time zone.
+    """An input for a date and time, which is typed in the browser's time zone.
 
     Attributes:
         value: Seconds since 1970, or 0 while the field is empty.
@@ -158,7 +158,7 @@ class TimeField:
 
 
 class Rows(ui.element):
-    """A Quasar table with one of our templates. Its rows travel as plain data."""
+    """A Quasar table with one of our templates. Its rows are sent as plain data."""
 
     def __init__(self, label: str, acted: Callable[[str, str], Any] | None = None) -> None:
         """`label` is for screen readers. A row's button calls `acted(action, key)`."""
@@ -176,7 +176,7 @@ class Rows(ui.element):
 
 
 class Table(Rows):
-    """Rows of cells; on a phone each row is a small card."""
+    """A table of cells. On a phone, each row is a small card."""
 
     def __init__(
         self, label: str, columns: Sequence[str], acted: Callable[[str, str], Any] | None = None
@@ -188,7 +188,7 @@ class Table(Rows):
         self._empty = text("Loading…", "empty")
 
     def show(self, rows: Iterable[Row], empty: str = "", *, is_whole: bool = False) -> None:
-        """Shows (key, cells) of each row, or says `empty`.
+        """Shows rows, each given as its key and its cells, or the text `empty` if there are none.
 
         If an answer of this reading has had a gap, it says instead that the rows are not known,
         unless they are from an answer that `is_whole`.
@@ -230,7 +230,7 @@ class Pager:
 
     @property
     def cursor(self) -> Any:
-        """Where this page begins; None for the first."""
+        """The cursor at which the current page begins, or None for the first page."""
         return self._cursors[-1] if self._cursors else None
 
     def show(self, said: str, following: Any, rows: int | None = None) -> None:

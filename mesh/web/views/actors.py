@@ -58,7 +58,7 @@ class ActorsView:
         self._pager.reset()
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the current page of actors, and shows it."""
         kind, key = (self._type.value or "").strip(), self._key.value or ""
         self._key.enabled = bool(kind)
         after = self._pager.cursor or (kind, key, "")
@@ -95,7 +95,7 @@ class ActorView:
             each.visible = False
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the actor's state and memory, and shows them."""
         try:
             actor = await self._viewer.ask(
                 "actors.show", actor=self._type, key=self._key, after=self._names.cursor or ""
@@ -131,7 +131,7 @@ class ActorView:
         self._names.show("", actor["next"], len(rows))
 
     async def read_turns(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the current page of the actor's turns, and shows it."""
         only = {"actor": (self._type, self._key), "before": self._older.cursor}
         told = await self._viewer.ask("tasks", limit=TURNS_PAGE, everywhere=True, only=only)
         rows = [run_row(task, time.time()) for task in told["tasks"]]

@@ -29,7 +29,8 @@ from protocols.blackboard.values.replica import POLICIES_PREFIX
 
 Entry = dict[str, Any]
 FOLDER_LOOKS = 24
-"""Scans for the folders below a prefix; each finds one, or passes over keys that are in none."""
+"""The most scans for the folders below a prefix. Each scan finds one folder, or skips a key that is
+in none."""
 COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Reactions", "Actions")
 NOTHING = "The blackboard is empty.\nValues that agents write with “ctx.board” appear here."
 SEARCH_PAUSE_S = 2.0
@@ -43,12 +44,13 @@ class BlackboardView:
     def __init__(self, viewer: Viewer, wanted: Wanted) -> None:
         self._viewer = viewer
         self._read_at: Any = None
-        """What was asked last, and where the blackboard stood then."""
+        """The last search and page, and the blackboard's cursor at that time."""
         self._entries: list[Entry] = []
         self._policies: dict[str, Any] = {}
         self._folders: list[str] = []
         self._strongest = 0.0
-        """Of the marks seen on this page: bars are relative to it, so that they shrink."""
+        """The strongest pheromone seen on this page. Bars are relative to it, so that they shrink
+        as pheromones decay."""
         with viewer.main:
             with box("bar"):
                 text("Blackboard", "grow", "h1")
@@ -83,7 +85,7 @@ class BlackboardView:
         self._pager.reset()
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads and shows the current page of entries, unless nothing has changed."""
         ask, wanted, cursor = self._viewer.ask, self._wanted(), self._pager.cursor
         copy = await (await self._viewer.client()).board.status()
         is_current = copy.state == "current"

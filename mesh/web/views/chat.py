@@ -71,7 +71,7 @@ class ChatView:
             each.visible = False
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the conversation's turns and questions, and updates the controls."""
         viewer = self._viewer
         await viewer.read_offers()
         self._take(await viewer.skill(f"{self._skill.skill}@"))
@@ -106,7 +106,7 @@ class ChatView:
         await self._questions.show(own, is_complete=is_complete)
 
     def _take(self, skill: Skill) -> None:
-        """Follows a new version of the skill. One that is away for a moment changes nothing."""
+        """Adopts a new version of the skill. A skill that is briefly not hosted changes nothing."""
         if skill.input_schema in (None, self._skill.input_schema):
             return
         self._skill, self._resumed = skill, ""
@@ -175,7 +175,7 @@ class ChatView:
             self._problem.text = "The connection was lost, so your message was not sent."
 
     async def _submit(self, event: GenericEventArguments) -> None:
-        """Sends messages in their order. If one fails, it goes back with all that follow it."""
+        """Sends messages in order. If one fails, it and all later ones return to the text box."""
         unsent, (number, said) = self._unsent, event.args
         if not self._is_new(number):
             return

@@ -1,4 +1,4 @@
-"""What a command did for a task: its agent's transcript, and its patch as a diff."""
+"""Shows a command's work on a task: its agent's transcript, and its patch as a diff."""
 
 import asyncio
 import contextlib

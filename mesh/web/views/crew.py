@@ -86,7 +86,7 @@ class CrewView:
             self._show_columns(self._overview)
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the crew's items if they may have changed, and shows them."""
         cursor, known = (await self._viewer.ask("board.changes"))["cursor"], self._overview
         is_active = known is not None and any(row.stage in reports.ACTIVE for row in known.rows)
         shown = known, self._is_going

@@ -98,7 +98,7 @@ class CrewItemView:
             self._history = Table("Events", ("Time", "Event")).classes("history")
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the item, and updates the page and its buttons if it has changed."""
         read = partial(inspect, crew=self._crew, id=self._item, known=self._shown)
         try:
             found = await self._viewer.in_thread(read)

@@ -1,4 +1,4 @@
-"""What the electors decided. All that is shown is read from a certificate, verified here."""
+"""The pages of the electors' decisions. All they show comes from certificates verified here."""
 
 import asyncio
 import shlex
@@ -57,7 +57,7 @@ async def _known(
 
 
 class DecisionsView:
-    """The list, newest first."""
+    """The page that lists decisions, newest first."""
 
     def __init__(self, viewer: Viewer, certificates: Certificates) -> None:
         self._viewer = viewer
@@ -70,7 +70,7 @@ class DecisionsView:
             self._pager = Pager("Newer", "Older", viewer.refresh)
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads and verifies the current page of certificates, and shows it."""
         known, names = await _known(self._viewer, self._certificates, self._is_new)
         self._is_new = False
         first = self._pager.cursor or 0
@@ -97,9 +97,9 @@ class DecisionsView:
 
 
 class DecisionView:
-    """One decision, which never changes: it is drawn once.
+    """The page of one decision. It is drawn once, because a decision never changes.
 
-    Takes the ballot, and perhaps the task and the place of the step that has recorded it.
+    `task` and `place`, if given, name the step that has recorded the decision.
     """
 
     def __init__(
@@ -119,7 +119,7 @@ class DecisionView:
             self._problem = text(classes="notice bad").props("role=alert")
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Finds and verifies the certificate, and draws the decision if that is not done yet."""
         if self._is_drawn.is_set():
             return
         known, names = await _known(self._viewer, self._certificates, of_all=True)
@@ -155,7 +155,7 @@ class DecisionView:
         return Certificate(self._names[1], step["ended"], data) if type(data) is bytes else None
 
     async def read_run(self) -> None:
-        """Finds the run that has held the vote, apart from `read`, as it may search long logs."""
+        """Finds the run that held the vote. It is separate from `read`, as logs can be long."""
         await self._is_drawn.wait()
         if self._has_run:
             return
@@ -228,7 +228,7 @@ class DecisionView:
 def draw_certificate(
     viewer: Viewer, found: Certificate, it: dict[str, Any], *, may_download: bool = True
 ) -> None:
-    """Draws what a valid certificate proves, and the means to check that."""
+    """Draws a valid certificate's signers, and the instructions to verify it offline."""
     file, root = f"{found.name}.cert", viewer.folder.root_public
     Facts("Verification").show(
         {
@@ -253,7 +253,7 @@ def draw_certificate(
 
 
 def _answer(answer: Any, it: dict[str, Any], skill: Skill) -> str:
-    """Shows a compared value. The skill's marks describe the whole answer that it is a field of."""
+    """Returns a compared value as masked text. With ``on``, it is masked as that field."""
     if "on" not in it:
         return line(literal(skill.shown(answer)))
     shown = skill.shown({it["on"]: answer})

@@ -1,4 +1,4 @@
-"""The dialogs that fork a run: one for the version, and one that says what the fork will do."""
+"""The dialogs that fork a run: one asks for the version, and one says what the fork will do."""
 
 import secrets
 from typing import Any
@@ -58,7 +58,7 @@ class ForkButton:
 
 
 def _ask_for_fork(viewer: Viewer, task: dict[str, Any], place: str) -> None:
-    """Takes a workflow as `mesh why` has it, and the place of the first step to run again."""
+    """Opens the dialog that forks a workflow. `place` is the first step to run again."""
 
     async def plan(chosen: dict[str, str]) -> str:
         wanted = {"task": task["task"], "place": place, "key": secrets.token_hex(), **chosen}

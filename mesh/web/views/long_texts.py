@@ -1,4 +1,4 @@
-"""A diff, and the end of a transcript or an output. Each says what it leaves out."""
+"""Elements that show a diff, or the end of a transcript or an output, and say what they omit."""
 
 import itertools
 from collections.abc import Sequence

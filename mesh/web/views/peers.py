@@ -30,12 +30,13 @@ from mesh.web.wording import counted, duration, line
 Examine = Callable[[], list[dict[str, Any]]]
 Peer = dict[str, Any]
 ASKED_AT_ONCE = 3
-"""Peers whose figures one reading renews; whether they run is looked at for all."""
+"""How many local peers one reading asks for new figures. Whether they run is checked for all."""
 READINGS_FOR_ALL = 10
-"""In a large mesh it renews more, so that all have had their turn after so many readings."""
+"""In a large mesh, a reading asks more peers, so that all have had their turn after this many
+readings."""
 ASK_S = 1.0
 EXAMINE_S = 60.0
-"""How often `doctor` looks where no peer's state changes."""
+"""How often the checks of `mesh doctor` run while no peer's state changes."""
 ACTIONS = {"alive": ["Drain", "Pause"], "draining": ["Pause"], "paused": ["Resume"]}
 DRAINING = (
     "The peer takes no new tasks, finishes those that it has, and leaves the mesh. "
@@ -52,7 +53,7 @@ class PeersView:
         self._viewer = viewer
         self._examine = examine
         self._statuses: dict[str, Peer] = {}
-        """Of the local peers that run; the one that was asked longest ago first."""
+        """The statuses of the local peers that run, with the least recently asked first."""
         self._states: list[Any] = []
         """What the findings depend on: the peers' states, and whether all partitions are led."""
         self._examine_at = float("inf")
@@ -107,7 +108,7 @@ class PeersView:
         return ask_partitions(sockets, ASK_S) or []
 
     async def read(self) -> float:
-        """See `viewer.Read`."""
+        """Reads the peers, partitions and skills, and shows them."""
         local = await asyncio.to_thread(self._local)
         others: dict[str, Peer] = {}
         for status in sorted(local, key=lambda peer: peer.get("time", 0)):

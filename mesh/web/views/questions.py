@@ -57,7 +57,7 @@ class QuestionsView:
         self._viewer.refresh()
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the open questions, and updates their cards."""
         told = await self._viewer.ask(
             "questions", limit=QUESTIONS_LIMIT if self._run else self._most
         )

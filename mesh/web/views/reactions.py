@@ -25,7 +25,7 @@ class ReactionsView:
             self._pager = Pager("Previous", "Next", viewer.refresh)
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the reactions, and shows the current page."""
         told = await self._viewer.ask("reactions")
         first, found = self._pager.cursor or 0, told["reactions"]
         rows = [row_of(each) for each in found[first : first + PAGE]]

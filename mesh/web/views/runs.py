@@ -1,4 +1,4 @@
-"""The runs of the whole mesh, newest first. The leaders select them: only a page travels."""
+"""The list of all runs, newest first. The leaders filter them, so only one page is sent."""
 
 import time
 from collections.abc import Mapping
@@ -28,7 +28,8 @@ from mesh.web.wording import amounts, counted, duration, error_of, line, tags_of
 from protocols.machine import SECOND_NS
 
 SEARCH_AGAIN_S = 10.0
-"""How seldom the same text is searched for, because that makes the leaders scan their tasks."""
+"""The pause before the same text is searched for again, because a search makes the leaders scan
+their tasks."""
 KEY_LIMIT = 256
 TAGS_TEXT_LIMIT = 1024
 STATES = {
@@ -50,7 +51,7 @@ NONE_YET = f"No run matches so far.\n{SEARCH_ON}"
 
 
 class RunsView:
-    """Takes its filters from the address's query."""
+    """The page that lists runs. Its initial filters come from the query of the address."""
 
     def __init__(self, viewer: Viewer, query: Mapping[str, str]) -> None:
         self._viewer = viewer
@@ -126,7 +127,7 @@ class RunsView:
         self._pager.reset()
 
     async def read(self) -> float | None:
-        """See `viewer.Read`."""
+        """Finds the current page of the runs that pass the filters, and shows it."""
         given, cursor, now = self._given(), self._pager.cursor or self._held, time.time()
         is_same = self._asked == (given, cursor)
         if is_same and given["text"] and time.monotonic() < self._searched_at + SEARCH_AGAIN_S:

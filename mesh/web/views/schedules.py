@@ -29,7 +29,7 @@ class SchedulesView:
             self._pager = Pager("Newer", "Older", viewer.refresh)
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the current page of schedules, and shows it."""
         page = {"limit": PAGE, "only": {"before": self._pager.cursor}}
         told = await self._viewer.ask("tasks", **(LISTED | page))
         schedules = [schedule_row(task) for task in told["tasks"] if task["schedule"]]

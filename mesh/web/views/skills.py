@@ -50,7 +50,7 @@ class SkillsView:
         ui.navigate.to(chat_url(name) if action == "Chat" else start_url(name))
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the hosted skills, and shows the current page."""
         await self._viewer.read_offers()
         wanted, first = folded(self._search.value or "").strip(), self._pager.cursor or 0
         hosted = {each.rpartition("@")[0] for each in self._viewer.offers.hosts}
@@ -93,7 +93,7 @@ class StartView:
         self._form.visible = False
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the skill's newest schema, and updates the form."""
         await self._viewer.read_offers()
         skill = await self._viewer.skill(f"{self._name}@")
         self._description.text = skill.description

@@ -109,7 +109,7 @@ class Steering:
         self._send.visible = offers.send(task)
 
     def _explain(self, objection: str) -> None:
-        """Says why there is no redrive, and leads to the child or the fork that is the reason."""
+        """Shows why a task cannot be redriven, and links to the child or fork that prevents it."""
         self._objection, named = objection, NAMED_TASK.findall(objection)
         said = objection.replace(ADVICE, RUN_AGAIN) if self._again.visible else objection
         self.refusal.text = said and f"The task cannot be redriven: {said}"
@@ -227,7 +227,7 @@ class Steering:
 
 
 class TaskCard:
-    """Shows the task that is picked, and its parts as they come."""
+    """Shows the selected task, and the parts of its stream as they arrive."""
 
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer

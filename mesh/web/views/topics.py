@@ -25,7 +25,7 @@ class TopicsView:
             self._pager = Pager("Previous", "Next", viewer.refresh)
 
     async def read(self) -> None:
-        """See `viewer.Read`."""
+        """Reads the topics, and shows the current page of their subscriptions."""
         told = await self._viewer.ask("topics")
         first = self._pager.cursor or 0
         found = [each for each in told["topics"] if self._name in ("", each["topic"])]
