@@ -41,7 +41,7 @@ def test_a_conflict_is_reported_and_nothing_is_written(editor, meanwhile, said, 
     assert editor.board.get("a/k") == left
 
 
-def test_an_edit_keeps_the_type_the_embedding_and_the_end_of_an_entry(editor):
+def test_an_edit_keeps_the_type_the_embedding_and_the_expiry_of_an_entry(editor):
     editor.board.put("a/k", "old", type="multivalue", ttl=60, embedding=[1.0, 0.0])
     before, opened = editor.board.entry("a/k"), editor.open("a/k")
     editor.mesh.run(30)
@@ -51,7 +51,7 @@ def test_an_edit_keeps_the_type_the_embedding_and_the_end_of_an_entry(editor):
     assert after.expires == before.expires
 
 
-def test_parts_merge_with_others_but_undo_none_and_revive_nothing(editor):
+def test_an_edit_of_a_part_merges_with_other_edits_and_revives_no_deleted_entry(editor):
     editor.board.set("a/map", "x", 1)
     editor.board.increment("a/count", 1)
     fields, count = editor.open("a/map"), editor.open("a/count")
@@ -94,7 +94,7 @@ def test_a_delete_takes_only_the_version_that_was_opened(editor, kind):
     assert (asyncio.run(opened.delete()), editor.board.entry("a/k")) == ("Deleted", None)
 
 
-def test_a_new_entry_replaces_none(editor):
+def test_a_new_entry_does_not_replace_an_existing_one(editor):
     editor.board.put("k", 0)
     editor.board.delete("k")
     editor.create("k", 1)

@@ -35,7 +35,7 @@ ROOM = LINES_LIMIT - 4
     ],
     ids=range(8),
 )
-def test_whatever_a_diff_leaves_out_is_said(patch, omitted):
+def test_a_diff_excerpt_names_all_that_it_leaves_out(patch, omitted):
     assert diff_excerpt(patch).omitted == (omitted and f"This page leaves out {omitted}")
 
 

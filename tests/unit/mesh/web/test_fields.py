@@ -104,7 +104,7 @@ def test_a_text_does_not_look_like_another_value(value, shown):
         (5, f'["{MASK}"]', "tags: put the real value"),
     ],
 )
-def test_what_cannot_be_read_is_named(at, typed, said):
+def test_an_invalid_input_is_refused_with_the_name_of_its_field(at, typed, said):
     with pytest.raises(ValueError, match=said):
         FIELDS[at].read(typed)
 
@@ -118,12 +118,12 @@ def test_what_cannot_be_read_is_named(at, typed, said):
         {"properties": {str(number): {} for number in range(FIELDS_LIMIT + 1)}},
     ],
 )
-def test_what_fits_no_fields_is_edited_as_json(schema):
+def test_a_value_that_fits_no_fields_is_edited_as_json(schema):
     (field,) = fields_of(schema, "Inputs", {"1": [2]})
     assert value_of([field], [field.text]) == {"1": [2]}
 
 
-def test_values_are_cut_and_say_so():
+def test_long_values_are_cut_with_a_note():
     assert whole("x" * (TEXT_LIMIT + 7)).endswith("x\n… and 7 more characters")
     assert line("x" * 999) == "x" * LINE_LIMIT + "…"
     assert line({"a": [float("nan"), b"\0"]}) == '{"a": [NaN, "AA=="]}'
