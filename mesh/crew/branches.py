@@ -52,10 +52,8 @@ def open_base(repository: Repository, crews_remote: str, name: str) -> "Base | N
 
 def usual_base(repository: Repository, branch: "Branch") -> str:
     """Return the name of the base for a new branch: HEAD's branch or its upstream, or else ""."""
-    try:
-        return _base_for(repository, branch, repository.git("symbolic-ref", "-q", "HEAD"))
-    except GitFailed:
-        return ""
+    head = _head(repository)
+    return head and _base_for(repository, branch, head)
 
 
 def adopted_base(repository: Repository, branch: "Branch") -> str:
@@ -68,11 +66,22 @@ def adopted_base(repository: Repository, branch: "Branch") -> str:
     default = _default_branch(repository, branch.remote or "origin")
     if branch.name in (default, *_TRUNKS):
         return ""
-    names = [usual_base(repository, branch)] if branch.name.split("/")[0] == "crew" else []
-    names += [_base_for(repository, branch, HEADS + default)] if default else []
-    bases = (open_base(repository, branch.remote, name) for name in names)
-    having = (it for it in bases if it and it.tip and repository.contains([it.tip], [branch.tip]))
-    return next((it.rule for it in having), "")
+    heads = [_head(repository) if branch.name.split("/")[0] == "crew" else ""]
+    for head in dict.fromkeys(filter(None, [*heads, default and HEADS + default])):
+        base = open_base(repository, branch.remote, _base_for(repository, branch, head))
+        # The local branch may have commits that are yet to be pushed.
+        tips = [*filter(None, [base.tip, repository.resolve(head)])] if base else []
+        if base is not None and repository.contains(tips, [branch.tip]):
+            return base.rule
+    return ""
+
+
+def _head(repository: Repository) -> str:
+    """Return the ref of the branch that is checked out, or ""."""
+    try:
+        return repository.git("symbolic-ref", "-q", "HEAD")
+    except GitFailed:
+        return ""
 
 
 def _default_branch(repository: Repository, remote: str) -> str:
@@ -207,7 +216,7 @@ class Branch:
             raise Unlandable(f"the branch {self._settings.branch} has been deleted")
         if self.of(item.id) == self._name:
             return [self.tip]
-        repository, own = self._repository, self._tips.get(self.of(item.id))
+        repository, own = self._repository, self.tip_of(item.id)
         earlier = [self._tips[name] for id in item.after if (name := self.of(id)) in self._tips]
         if own and not repository.contains([self.tip, *self._base_tips, *earlier], [own]):
             return [own]
@@ -219,8 +228,17 @@ class Branch:
         return bases
 
     def has(self, commits: Sequence[str]) -> bool:
-        """Return whether some commits are on this branch, on those of its items or on its base."""
-        return self._repository.contains([*self._tips.values(), *self._base_tips], commits)
+        """Return whether some commits are on this branch, on those of its items or on its base.
+
+        Raises:
+            Unreachable: Only the base's remote could tell, and that does not answer.
+        """
+        lacking = [it for it in commits if not self._repository.contains(self._tips.values(), [it])]
+        return not lacking or (self.base is not None and self.base.has(lacking))
+
+    def tip_of(self, item: str) -> str:
+        """Return the commit of the branch on which an item lands, or "" if that is yet to begin."""
+        return self._tips.get(self.of(item), "")
 
     def move(self, item: str, bases: Sequence[str], commit: str) -> bool:
         """Land a commit that was made on `bases`. Return False if somebody else was first.
@@ -264,7 +282,7 @@ class Branch:
     def _predecessor(self, id: str) -> str:
         """Return the commit that has an item's work, or "" if a dependent needs none."""
         repository, tip = self._repository, self.tip
-        own = self._tips.get(self.of(id))
+        own = self.tip_of(id)
         commit = own or next(iter(self.landings.of(id).values()), "")
         if not commit or repository.copied(tip, commit) == commit:
             return ""
@@ -374,6 +392,17 @@ class Base:
             if self.remote:
                 _fetch(self._repository, self.remote, self.branch, self._refs, BASE_S)
             self.tip = self._repository.resolve(self._refs + self.branch)
+
+    def has(self, commits: Sequence[str]) -> bool:
+        """Return whether it has some commits. Its tip is read again before the answer is no.
+
+        Raises:
+            Unreachable: Its remote does not answer.
+        """
+        if self.tip and self._repository.contains([self.tip], commits):
+            return True
+        self.refresh()
+        return bool(self.tip) and self._repository.contains([self.tip], commits)
 
 
 def _fetch(repository: Repository, remote: str, name: str, refs: str, seconds: float) -> None:

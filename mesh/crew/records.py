@@ -261,11 +261,19 @@ class Snapshot(msgspec.Struct, frozen=True):
         bases: The commits whose merge the patch applies to. Usually that is one commit. For the
             item `BASE`, they are the base's commit and the branch's.
         contents: What travels beside the patch, such as the contents of LFS files.
+        is_merge: Whether the first of `bases` is a commit of the base that an item's agent has
+            merged. It is not stored otherwise, because a certificate names a snapshot's digest.
     """
 
     bases: list[str]
     patch: BlobRef | None = None
     contents: list[Any] = []
+    is_merge: bool | msgspec.UnsetType = msgspec.UNSET
+
+    def sides(self, item: str) -> tuple[str, list[str]]:
+        """Return the commit of the base that an item's change merges or "", and its other bases."""
+        is_merge = self.is_merge is True or item == BASE
+        return (self.bases[0], self.bases[1:]) if is_merge else ("", self.bases)
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -359,6 +367,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
         denied: The commands that the agent was not allowed to run.
         dropped: The files that were too large to store.
         retries: How often the agent may be tried again if it has failed.
+        pulled: The newest commits of others that its files build on, beyond the item's branch.
     """
 
     ending: Ending
@@ -368,6 +377,7 @@ class Report(msgspec.Struct, frozen=True, omit_defaults=True):
     denied: list[str] = []
     dropped: list[str] = []
     retries: int = 0
+    pulled: list[str] = []
 
 
 class Checked(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -15,12 +15,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mesh import BlobRef
+from mesh.crew.conflicts import FOLDER, Sides, note, sides_in
 from mesh.crew.errors import CrewError
 from mesh.crew.records import Snapshot
 from mesh.crew.squashes import Commit, Write, last_copied, last_repeated, last_titled
 from mesh.crew.trailers import marks_in
 from mesh.external_programs.changes import tree_of_change
-from mesh.external_programs.git import GitFailed, fields, git, line, shown
+from mesh.external_programs.git import GitFailed, fields, git, line, shown, unchecked
+from mesh.external_programs.snapshots import OWN_SETTINGS, Entry, View
 
 OLDEST_GIT = (2, 38)
 """The first release that merges without a checkout."""
@@ -28,6 +30,11 @@ REMEMBERED_LIMIT = 1024
 ID = re.compile(r"[0-9a-f]{40}([0-9a-f]{24})?")
 _MARKER = r"^(<{7,}|>{7,}) [0-9a-f]{40}"
 """Our conflict markers, whose labels are the ids of commits."""
+_ANY_MARKER = r"^(<{7,}|>{7,}) "
+_SET_ASIDE = re.compile(r".*~[0-9a-f]{40,64}(_\d+)?")
+"""The name that our merges give a file whose path a folder or a link has taken."""
+COPIED_BYTES = 1_000_000
+"""A larger version in a conflict is not copied if a commit has it, because a patch has a limit."""
 _CHANGELOG = re.compile(
     r"(.*/)?(change_?log|changes|history|news|releases|release[-_]?notes)"
     r"(\.(md|markdown|rst|txt|adoc))?",
@@ -42,11 +49,15 @@ _Writes = dict[str, list[Write]]
 
 
 class Merge(NamedTuple):
-    """The result of a merge. With conflicts, the tree has markers, and `report` describes them."""
+    """The result of a merge. With conflicts, the tree has markers, and `report` describes them.
+
+    Not every conflict has markers. `Repository.annotated` adds what stands for them.
+    """
 
     tree: str
     conflicts: Sequence[str] = ()
     report: str = ""
+    sides: Sequence[Sides] = ()
 
 
 class Repository:
@@ -121,6 +132,15 @@ class Repository:
         except GitFailed:
             return False
 
+    def newest_shared(self, tip: str, commits: Sequence[str]) -> str:
+        """Return the newest commit that a tip shares with any of some others, or ""."""
+        try:
+            return self.git("merge-base", tip, *commits)
+        except GitFailed as error:
+            if error.status != 1:
+                raise
+            return ""
+
     def root(self, commit: str) -> str:
         """Return the first commit of a history, by its first parents."""
         return self.git("rev-list", "--first-parent", "--max-parents=0", commit)
@@ -194,8 +214,30 @@ class Repository:
         return shown(self.git(*_DIFF, "-M", "-p", base, tree))
 
     def with_markers(self, base: str, tree: str) -> list[str]:
-        """Return the paths to which a change adds conflict markers of ours."""
-        return self.with_lines(base, tree, _MARKER)
+        """Return the paths to which a change adds our conflict markers, or what stands for them."""
+        new = [path for path, status in self.changes(base, tree).items() if status == "A"]
+        left = [it for it in new if FOLDER in it.split("/") or _SET_ASIDE.fullmatch(it)]
+        return [*dict.fromkeys([*self.with_lines(base, tree, _MARKER), *left])]
+
+    def unresolved(self, bases: Sequence[str], tree: str) -> list[str]:
+        """Return the paths in which a change has markers that none of its bases has.
+
+        An agent's own merge has markers with other labels, so any count where the bases conflict.
+        """
+        conflicts = self.join(bases)[1].conflicts
+
+        def since(base: str) -> set[str]:
+            others = self.with_lines(base, tree, _ANY_MARKER) if conflicts else []
+            return {*self.with_markers(base, tree), *(it for it in others if it in conflicts)}
+
+        return sorted(set.intersection(*map(since, bases)))
+
+    def left_to_git(self, bases: Sequence[str], tree: str) -> list[str]:
+        """Return the conflicts of a merge in which a change keeps git's choice, unseen in diffs."""
+        merged = self.join(bases)[1]
+        changed = self.changes(merged.tree, tree) if merged.conflicts else {}
+        paths = [shown(it.path) for it in merged.sides if it.ours or it.theirs]
+        return [path for path in paths if path not in changed]
 
     def with_lines(self, base: str, tree: str, pattern: str) -> list[str]:
         """Return the paths in which a change alters how often a regular expression matches."""
@@ -210,6 +252,36 @@ class Repository:
             return Merge(tree)
         sides = [self.stand_in(each, [base], "Merge") for each in (f"{onto}^{{tree}}", tree)]
         return self._merge(*sides)
+
+    def carry(self, taken: str, bases: Sequence[str], tree: str, onto: str) -> Merge:
+        """Move a change from `bases` to a commit. It may have merged the base's commit `taken`.
+
+        What `onto` has of that is no part of the change, so later edits and reverts stay.
+        """
+        met = self._merge_bases(taken, onto) if taken else []
+        met = [it for it in met if not self.contains(bases, [it])]
+        return self.merge(self.joined([*met, *bases]), tree, onto)
+
+    def annotated(self, merged: Merge, onto: str, folder: str, *, is_committed: bool) -> str:
+        """Return the tree of a merge into `onto`, with a note on each conflict without markers.
+
+        The notes are below `folder`. With `is_committed`, a commit has the other side's files.
+        """
+        marked = self.with_lines(onto, merged.tree, _MARKER) if merged.sides else []
+        entries = {}
+        for sides in (it for it in merged.sides if it.ours or it.theirs):
+            if sides.is_about_lines and shown(sides.path) in marked:
+                continue
+            place, copy = os.path.normpath(f"{folder}/{FOLDER}/{sides.path}"), ""
+            if (other := sides.left_out) is not None and not (
+                is_committed and int(self.git("cat-file", "-s", other.id)) > COPIED_BYTES
+            ):
+                entries[copy := place] = other
+            text = self.git("hash-object", "-w", "--stdin", stdin=note(sides, merged.report, copy))
+            entries[f"{place}.conflict"] = Entry("100644", text)
+        settings = OWN_SETTINGS | {"core.sparseCheckout": "false"}
+        view = View(self.shared, {"GIT_DIR": str(self.shared)}, settings, unchecked)
+        return view.edited(merged.tree, entries)
 
     def joined(self, bases: Sequence[str]) -> str:
         """Return a commit that merges some, with any markers. It is the same on every host."""
@@ -234,9 +306,9 @@ class Repository:
 
     def has_reworked(self, tip: str, commit: str) -> bool:
         """Return whether a branch lacks a commit, but has since changed each of its files."""
-        own = self._writes([commit], [tip], "--first-parent").get(commit)
-        new = {it.path for writes in self._writes([tip], [commit]).values() for it in writes}
-        return bool(own) and new.issuperset(it.path for it in own or ())
+        met = self.newest_shared(tip, [commit])
+        own = self.changes(met, commit) if met else {}
+        return bool(own) and own.keys() <= self.changes(met, tip).keys()
 
     def _merge_bases(self, *commits: str) -> list[str]:
         return self.git("merge-base", "--all", *commits).split()
@@ -257,9 +329,12 @@ class Repository:
 
     def _described(self, commits: _Writes) -> list[Commit]:
         words = ("rev-list", "--no-walk=unsorted", "--no-commit-header", "--encoding=UTF-8")
-        text = self.git(*words, "--format=%H %ct %B%x00", "--stdin", stdin=_revisions(commits, ()))
-        rows = (row.lstrip().split(" ", 2) for row in text.split("\0") if row.strip())
-        return [Commit(id, int(time), shown(said), commits[id]) for id, time, said in rows]
+        asked, found = _revisions(commits, ()), []
+        rows = self.git(*words, "--format=%H %ct %P%n%B%x00", "--stdin", stdin=asked).split("\0")
+        for facts, _, text in (row.lstrip().partition("\n") for row in rows if row.strip()):
+            id, time, *parents = facts.split()
+            found.append(Commit(id, int(time), shown(text), commits[id], len(parents) > 1))
+        return found
 
     def _copied_by_files(self, copier: str, original: str, own: _Writes, others: _Writes) -> str:
         written = {it.after for writes in own.values() for it in writes}
@@ -290,7 +365,9 @@ class Repository:
         new = [text for _, text in self.messages([copier], [original])]
         if not any(map(marks_in, new)):
             return ""
-        if not (own := [*self.messages([original], [copier], (), "--no-merges")]):
+        merges = self.git("rev-list", "--merges", original, f"^{copier}").split()
+        own = [*self.messages([original], [copier])]
+        if not (own := [(id, text) for id, text in own if id not in merges or marks_in(text)]):
             return ""
         shared = self._merge_bases(copier, original)
         before = self.git("rev-parse", f"{own[0][0]}^@").split()
@@ -318,17 +395,19 @@ class Repository:
         return False
 
     def _merge_with(self, ours: str, theirs: str, settings: dict[str, str]) -> Merge:
-        words = ("merge-tree", "--write-tree", "--name-only", "-z", ours, theirs)
+        words = ("merge-tree", "--write-tree", "-z", ours, theirs)
         try:
             return Merge(fields(git(self.top, *words, settings=settings))[0])
         except GitFailed as error:
             if error.status != 1 or not error.stdout:
                 raise
-            tree, *rest = map(shown, fields(error.stdout))
-        paths = rest[: rest.index("")] if "" in rest else rest
-        said = [each.strip() for each in rest[len(paths) :] if re.match(r"CONFLICT .*\n", each)]
-        report = "\n".join(said).replace(ours, "the branch").replace(theirs, "the change")
-        return Merge(tree, paths or ["a renamed folder"], report)
+            tree, *rest = fields(error.stdout)
+        rows = rest[: rest.index("")] if "" in rest else rest
+        said = [shown(it).strip() for it in rest[len(rows) :] if re.match(r"CONFLICT .*\n", it)]
+        # The name of a file that was set aside keeps its id.
+        report = re.sub(f"(?<!~){ours}", "the branch", "\n".join(said))
+        report, sides = re.sub(f"(?<!~){theirs}", "the change", report), sides_in(rows)
+        return Merge(tree, [shown(it.path) for it in sides] or ["a renamed folder"], report, sides)
 
     # Committing.
 

@@ -22,6 +22,7 @@ class Commit(NamedTuple):
     time: int
     message: str
     writes: Sequence[Write]
+    is_merge: bool
 
 
 def last_titled(own: Sequence[Commit], new: Sequence[Commit]) -> str:
@@ -37,7 +38,10 @@ def last_titled(own: Sequence[Commit], new: Sequence[Commit]) -> str:
     """
     last, squashed_at = "", dict[str, int]()
     for commit in own:
-        if len(marks := marks_in(commit.message)) != 1:
+        marks = marks_in(commit.message)
+        if commit.is_merge and not marks:
+            continue
+        if len(marks) != 1:
             break
         if (item := marks[0].item) not in squashed_at:
             paths = {it.path for it in commit.writes}
@@ -96,7 +100,7 @@ def last_copied(own: Sequence[tuple[str, str]], new: Sequence[str], old: Iterabl
 
     Args:
         own: The id and the message of each commit that the other lacks, the oldest first. Merges
-            are left out.
+            are left out, unless they are an item's commit.
         new: The messages of the other's commits that this branch lacks.
         old: Those of the commits that both have. What they have copied is merged already.
     """

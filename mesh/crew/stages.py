@@ -672,6 +672,8 @@ def worked(progress: Progress, work: Work) -> bool:
         progress.report = work.report
     if work.change is not None and (work.has_edited or ending in ("done", "exited")):
         _take_change(progress, work.change)
+        # An agent that merges the base makes markers of its own.
+        progress.has_markers |= work.change.snapshot.is_merge is True or bool(progress.merging)
         progress.has_markers &= bool(work.marked)
         progress.placeholders = named(work.leaks)
     if work.has_edited:
@@ -685,7 +687,9 @@ def worked(progress: Progress, work: Work) -> bool:
 
 
 def _take_change(progress: Progress, change: Change) -> None:
-    if progress.change is None or change.tree != progress.tree:
+    # On other bases, the same files are another change.
+    bases = progress.change and progress.change.snapshot.bases
+    if progress.change is None or (change.tree, change.snapshot.bases) != (progress.tree, bases):
         _forget_judgements(progress)
         progress.log(f"{change.agent} changed {change.files} file{'s' * (change.files != 1)}")
     elif not change.summary:  # Its agent has only said that it is done.

@@ -30,15 +30,15 @@ from mesh.crew.records import (
     Question,
     Review,
     Share,
-    Snapshot,
     Verdict,
     clipped,
 )
 from mesh.crew.reports import item_report
 from mesh.crew.stages import NOTE_BYTES, Action, Decision, Facts
 from mesh.crew.working.attempts import Assignment
-from mesh.crew.working.intake import read_result, snapshot_of, take_work
+from mesh.crew.working.intake import read_result, take_work
 from mesh.crew.working.prompts import work_prompt
+from mesh.crew.working.starts import start_of
 from mesh.external_programs.changes import listed
 from mesh.external_programs.git import GitFailed, NoPatch, UnknownBase
 
@@ -265,17 +265,9 @@ class Turns:
 
     def _assignment(self, progress: Progress, facts: Facts) -> Assignment:
         settings, repository, item = self._host.settings, self._repository, facts.item
-        bases = self._branch.bases(item)
-        onto = repository.joined(bases)
-        if item.merge is not None:
-            self._host.obtain([item.merge.commit])
-            bases = [item.merge.commit, *bases]
-        start, merged = Snapshot(bases), repository.join(bases)[1]
-        if (rebuilt := self._rebuilt(progress)) and progress.change is not None:
-            (base, tree), earlier = rebuilt, progress.change.snapshot
-            merged = repository.merge(earlier.bases[-1] if item.merge else base, tree, onto)
-            contents = earlier.contents
-            start = snapshot_of(self._host, item.id, bases, merged.tree, contents)
+        rebuilt = self._rebuilt(progress)
+        earlier = progress.change.snapshot if progress.change else None
+        start, merged = start_of(self._host, item, earlier, rebuilt[1] if rebuilt else "")
         stages.assigned(progress, has_markers=bool(merged.conflicts))
         conflicts = merged.report or listed(merged.conflicts)
         landed = [self._branch.landings.of(each) for each in item.after]
@@ -286,7 +278,7 @@ class Turns:
             instructions=settings.prompt,
             tests=settings.tests,
             predecessors=[(text.partition("\n")[0], summary_in(text)) for text in messages],
-            is_continued=start.patch is not None,
+            is_continued=earlier is not None,
             evidence=progress.evidence,
             conflicts=conflicts,
         )

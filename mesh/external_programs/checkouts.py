@@ -51,7 +51,7 @@ from mesh.external_programs.preparation import (
     copy_into,
     run_setup,
 )
-from mesh.external_programs.repositories import Repository
+from mesh.external_programs.repositories import ID, Repository
 from mesh.external_programs.sandbox.launcher import Launch, Needs, Room, Sandbox, disarm, room_of
 from mesh.external_programs.snapshots import (
     ABSENT,
@@ -67,6 +67,8 @@ from mesh.external_programs.streams import LOOK_S
 from mesh.local.syncing import sync_file
 
 UNSAVED = "refs/mesh/unsaved/"
+PINNED = "refs/mesh/bases/"
+"""The refs that keep `git gc` from deleting the objects that the clones borrow."""
 RECORD, KEPT = ".json", ".kept"
 """The endings of a checkout's record, and of the record of one that is left to a person."""
 REPOSITORY_FILE = "repository"
@@ -344,6 +346,9 @@ class Checkout(abc.ABC):
                     stdin=os.fsencode(paths),
                 )  # fmt: skip
             self.notes["continues"] = saved
+            # What it had pulled becomes a merge in progress, which the command may also abort.
+            pulled = self._borders(view, [saved], [self.base])
+            self._begin_merge([*self._unreached(view, {it: it for it in pulled}, [])])
             message = line(view.run("cat-file", "commit", saved))
             if dropped := re.search(r"^dropped: (.*)", message, re.MULTILINE):
                 self.notes["dropped"] = json.loads(dropped[1])
@@ -352,6 +357,14 @@ class Checkout(abc.ABC):
         """Store the files that `change` would deliver, and return their base and their tree."""
         work = self._work(self._view(check))
         return work.base, work.tree
+
+    def builds_on(self, known: Sequence[str], check: Check) -> list[str]:
+        """Return the newest commits of others in its history. Those of `known` count as such.
+
+        A merge that the command has begun counts, whether or not it has been committed.
+        """
+        view = self._view(check)
+        return self._borders(view, [self._head(view), *self._merging()], known)
 
     def edited(self, check: Check) -> list[str]:
         """Return the tracked files that differ from the base. This stores none of them."""
@@ -464,6 +477,14 @@ class Checkout(abc.ABC):
 
     @abc.abstractmethod
     def _head(self, view: View) -> str: ...
+
+    @abc.abstractmethod
+    def _merging(self) -> list[str]:
+        """Return the commits whose merge has been begun, and not committed."""
+
+    @abc.abstractmethod
+    def _begin_merge(self, commits: Sequence[str]) -> None:
+        """Make its files count as the merge of some commits, if there are any."""
 
     @abc.abstractmethod
     def _upstream(self, view: View) -> list[str]:
@@ -632,6 +653,19 @@ class Checkout(abc.ABC):
             return newest[0], [f"{text} instead of {self.base[:12]}"]
         return self.base, [f"the change includes {what}, which the command has pulled or merged"]
 
+    def _borders(self, view: View, heads: Sequence[str], known: Sequence[str]) -> list[str]:
+        """Return where the history of some commits meets that of a remote or of the repository."""
+        others = [f"^{it}" for it in (*known, *self._upstream(view))]
+        unshared = (f"--exclude={it}" for it in (f"{UNSAVED}*", f"{PINNED}*", "refs/stash"))
+        words = ("rev-list", "--ignore-missing", "--boundary", "--stdin", "--not", *unshared)
+        asked = "".join(f"{each}\n" for each in (*heads, *others)).encode()
+        rows = line(view.run(*words, "--glob=refs/*", stdin=asked)).split()
+        shared = [it for it in heads if it not in rows and ID.fullmatch(it)]
+        borders = [*shared, *(it[1:] for it in rows if it[0] == "-")]
+        with contextlib.suppress(GitFailed):  # The command may have named a commit that is gone.
+            return line(view.run("merge-base", "--independent", *borders)).split()
+        return []
+
     def _left_behind(self, folder: Path) -> dict[str, str]:
         """Return the commits without a branch that HEAD has left, given git's own folder."""
         moves = (
@@ -662,7 +696,9 @@ class Checkout(abc.ABC):
             message += f"\nwork: {self.notes['work']}" if "work" in self.notes else ""
             if dropped := self.notes.get("dropped"):
                 message += f"\ndropped: {json.dumps(dropped)}"
-            ref = self._save_as(view, "", self._commit(view, work.tree, message, work.head))
+            merging = self._unreached(view, {it: it for it in self._merging()}, [work.head])
+            commit = self._commit(view, work.tree, message, work.head, *merging)
+            ref = self._save_as(view, "", commit)
             self.forget_continued()
             notes.insert(
                 0, f"the unsaved changes are in the repository: `git diff {work.base[:12]} {ref}`"

@@ -142,6 +142,11 @@ def read_fetched(folder: Path) -> list[str]:
     return [id for row in rows if ID.fullmatch(id := row.partition("\t")[0])]
 
 
+def read_merging(folder: Path) -> list[str]:
+    """Return the ids of the commits whose merge has been begun in a clone."""
+    return [id for id in _lines(folder, "MERGE_HEAD") if ID.fullmatch(id)]
+
+
 def _lines(folder: Path, name: str) -> list[str]:
     path = folder / name
     if not path.is_file():

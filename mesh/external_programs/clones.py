@@ -10,26 +10,24 @@ import mmap
 import re
 import shlex
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from io import FileIO
 from pathlib import Path
 from typing import cast
 
 from mesh.external_programs import lfs
-from mesh.external_programs.checkouts import UNSAVED, Checkout, Checkouts, plain_title
+from mesh.external_programs.checkouts import PINNED, UNSAVED, Checkout, Checkouts, plain_title
 from mesh.external_programs.clone_folders import (
     Settings,
     read_fetched,
     read_log,
+    read_merging,
     read_refs,
     without_credentials,
     write_folder,
 )
 from mesh.external_programs.git import Check, GitFailed, fields, git, line, quoted, shown, unchecked
 from mesh.external_programs.snapshots import OWN_SETTINGS, View
-
-PINNED = "refs/mesh/bases/"
-"""The refs that keep `git gc` from deleting the objects that the clones borrow."""
 
 
 class UnusableFilter(GitFailed):
@@ -73,6 +71,15 @@ class Clone(Checkout):
 
     def _head(self, view: View) -> str:
         return read_refs(self._folder).get("HEAD", self.base)
+
+    def _merging(self) -> list[str]:
+        return read_merging(self._folder)
+
+    def _begin_merge(self, commits: Sequence[str]) -> None:
+        if commits:
+            # `setup` has run there, and may have left a link.
+            (file := self._folder / "MERGE_HEAD").unlink(missing_ok=True)
+            file.write_text("".join(f"{it}\n" for it in commits))
 
     def _upstream(self, view: View) -> list[str]:
         refs = read_refs(self._folder)

@@ -9,20 +9,37 @@ Invariants:
 """
 
 from collections.abc import Collection
+from functools import partial
 from typing import NamedTuple
 
 from mesh.crew.branches import Unlandable
 from mesh.crew.commits import message
+from mesh.crew.conflicts import FOLDER
 from mesh.crew.errors import Unreachable, is_passing
 from mesh.crew.host import Host
 from mesh.crew.landing import certificates
 from mesh.crew.landing.inspection import with_placeholders
 from mesh.crew.landing.queue import Build, Built, Conflict, Land
-from mesh.crew.records import Change, Item, Merging, Progress, Question, Queued, Report, Verdict, named
+from mesh.crew.records import (
+    Change,
+    Item,
+    Merging,
+    Progress,
+    Question,
+    Queued,
+    Report,
+    Snapshot,
+    Verdict,
+    named,
+)
 from mesh.crew.stages import NEEDLESS, Facts, distrust, placeholders_in
 from mesh.external_programs.changes import listed
 
 ALREADY_THERE = f"the branch already has all of its change, so there is nothing to land. {NEEDLESS}"
+UNRESOLVED = (
+    f"its change still has the folder {FOLDER}, so a conflict is not resolved: tell an agent what "
+    "should stay, with `mesh crew revise`"
+)
 
 
 class Proposal(NamedTuple):
@@ -72,6 +89,8 @@ class Proposer:
         snapshot = progress.change.snapshot
         host.obtain(snapshot.bases)
         base, tree = self._repository.tree_of(snapshot, host.board.client.blobs.get)
+        if snapshot.is_merge is True:
+            merged = self._repository.changes(snapshot.bases[-1], base)
         paths = {*merged, *self._repository.changes(base, tree)}
         return Proposal(item, progress, queued, progress.change, base, tree, paths)
 
@@ -91,42 +110,24 @@ class Proposer:
     def build(self, proposal: Proposal, build: Build) -> Built | Conflict | Verdict:
         """Put a change on a commit, or return the verdict with which it has to leave."""
         repository, facts = self._repository, self._host.read_facts(proposal.item.id)
-        base, tree, parent = proposal.base, proposal.tree, build.parent
+        change = proposal.change
         if facts.withdraws(proposal.progress):
             return Verdict("outdated")
-        if proposal.change and (paths := with_placeholders(repository, proposal.base, proposal.tree)):
+        if change is None and facts.item.merge is not None:
+            return self._own_merge(proposal, facts, facts.item.merge, build)
+        if change is None:
+            tree = repository.resolve(build.parent, "tree")
+            return self._commit(proposal, facts, build.parent, tree)
+        if paths := with_placeholders(repository, proposal.base, proposal.tree):
             return Verdict("obstacle", placeholders_in(paths), paths=named(paths))
-        if (merge := facts.item.merge) is not None and proposal.change is None:
-            return self._own_merge(proposal, facts, merge, build)
-        if proposal.change is None:
-            tree = repository.resolve(parent, "tree")
-        elif not facts.accepts(tree) and (why := distrust(proposal.change, self._host.rules)):
+        if not facts.accepts(proposal.tree) and (why := distrust(change, self._host.rules)):
             # It may come from another host or an earlier run, which has trusted more machines.
             return Verdict("obstacle", why)
-        elif proposal.queued.goal == "old-tests":
-            return Built(repository.stand_in(tree, [base], "The change to check"))
-        else:
-            # An agent's merge brings all that it differs in from the tip on which it was made.
-            base = proposal.change.snapshot.bases[-1] if merge else base
-            merged = repository.merge(base, tree, parent)
-            if merged.conflicts:
-                on_tip = merged if parent == build.tip else repository.merge(base, tree, build.tip)
-                paths = dict.fromkeys([*on_tip.conflicts, *merged.conflicts])
-                return Conflict([*paths], bool(on_tip.conflicts))
-            tree = merged.tree
-            if not merge and facts.accepts(proposal.tree) and self._has_tree(parent, tree):
-                on_tip = repository.merge(base, proposal.tree, build.tip)
-                if self._has_tree(build.tip, on_tip.tree):
-                    return Verdict("obstacle", ALREADY_THERE)
-                return Conflict([*proposal.paths], False)  # A change ahead of it does the same.
-            judged = (proposal.base, proposal.tree) if merge else (parent, tree)
-            if refusal := self._refusal(proposal, facts, *judged):
-                return refusal
-        text = self._message(facts, proposal)
-        if merge is not None:
-            return Built(repository.commit(tree, [parent, merge.commit], text))
-        earlier = self._tested_before(proposal.progress, parent, tree, text)
-        return earlier or Built(repository.commit(tree, [parent], text))
+        if "A" in repository.changes(proposal.base, proposal.tree, [FOLDER]).values():
+            return Verdict("obstacle", UNRESOLVED)
+        if proposal.queued.goal == "old-tests":
+            return Built(repository.stand_in(proposal.tree, [proposal.base], "The change to check"))
+        return self._put_on(proposal, facts, change.snapshot, build)
 
     def land(self, proposal: Proposal, land: Land) -> Verdict | None:
         """Move the branch. None means that somebody else has moved it first."""
@@ -141,6 +142,38 @@ class Proposer:
             return Verdict("held", why)
         has_landed = tip == land.parent and self._branch.move(id, bases, land.commit)
         return Verdict("landed") if has_landed else None
+
+    def _put_on(
+        self, proposal: Proposal, facts: Facts, snapshot: Snapshot, build: Build
+    ) -> Built | Conflict | Verdict:
+        repository, parent = self._repository, build.parent
+        taken, own = snapshot.sides(facts.item.id)
+        carried = partial(repository.carry, taken, own, proposal.tree)
+        if (merged := carried(parent)).conflicts:
+            on_tip = merged if parent == build.tip else carried(build.tip)
+            paths = dict.fromkeys([*on_tip.conflicts, *merged.conflicts])
+            return Conflict([*paths], bool(on_tip.conflicts))
+        if taken and facts.item.merge is None and repository.contains([parent], [taken]):
+            taken = ""
+        if not taken and facts.accepts(proposal.tree) and self._has_tree(parent, merged.tree):
+            if self._has_tree(build.tip, carried(build.tip).tree):
+                return Verdict("obstacle", ALREADY_THERE)
+            return Conflict([*proposal.paths], False)  # A change ahead of it does the same.
+        if refusal := self._refusal(proposal, facts, taken, parent, merged.tree):
+            return refusal
+        if not taken:
+            return self._commit(proposal, facts, parent, merged.tree)
+        parents, plain = [parent, taken], repository.join([taken, parent])[1]
+        if facts.item.merge is None and not plain.conflicts and plain.tree != merged.tree:
+            # A rebase leaves merges out, so the item's own work is a commit on top.
+            text = f"Merge {taken[:10]} of the base for {facts.item.id}\n"
+            parents = [repository.commit(plain.tree, parents, text)]
+        return Built(repository.commit(merged.tree, parents, self._message(facts, proposal)))
+
+    def _commit(self, proposal: Proposal, facts: Facts, parent: str, tree: str) -> Built:
+        text = self._message(facts, proposal)
+        earlier = self._tested_before(proposal.progress, parent, tree, text)
+        return earlier or Built(self._repository.commit(tree, [parent], text))
 
     def _has_tree(self, commit: str, tree: str) -> bool:
         return self._repository.resolve(commit, "tree") == tree
@@ -175,14 +208,22 @@ class Proposer:
         said = change.agent, change.summary, report.subject
         return message(settings.backlog, item, *said, [*trailers, *report.trailers], orders)
 
-    def _refusal(self, proposal: Proposal, facts: Facts, parent: str, tree: str) -> Verdict | None:
+    def _refusal(
+        self, proposal: Proposal, facts: Facts, taken: str, parent: str, tree: str
+    ) -> Verdict | None:
         """Return why a change needs a person or a vote, unless a person has accepted it."""
         host, progress, lands = self._host, proposal.progress, proposal.queued.goal == "land"
         assert proposal.change is not None, "an item without a change is accepted"
         if facts.accepts(proposal.tree):
             return None
-        if paths := self._repository.changes(parent, tree, host.settings.protected):
-            return Verdict("obstacle", f"it changes protected files: {listed([*paths])}")
+        if taken and facts.item.merge is None and not self._may_merge(taken):
+            return Verdict(
+                "obstacle",
+                f"it merges {taken[:10]}, but the base was rewritten or is gone, and a merge would "
+                "keep what that has dropped",
+            )
+        if paths := self._protected(taken, parent, tree):
+            return Verdict("obstacle", f"it changes protected files: {listed(paths)}")
         if lands and host.settings.reviewers and not progress.verdict:
             return Verdict("unapproved", "it has not been reviewed")
         if lands and host.settings.vote:
@@ -194,6 +235,24 @@ class Proposer:
             if objection := certificates.objection(proved, host.names, question):
                 return Verdict("unapproved", objection)
         return None
+
+    def _may_merge(self, commit: str) -> bool:
+        """Return whether the base still has a commit, and the one that the crew has last merged."""
+        base, followed = self._branch.base, self._host.board.followed()
+        if base is None:
+            return False
+        earlier = followed.merged if followed.base == base.rule else ""
+        return base.has([*filter(None, [commit, earlier])])
+
+    def _protected(self, taken: str, parent: str, tree: str) -> list[str]:
+        """Return the protected files on which an agent has decided, also by keeping one side."""
+        repository, globs = self._repository, self._host.settings.protected
+        bases = [*filter(None, [taken, parent])]
+        paths = [*repository.changes(repository.joined(bases), tree, globs)]
+        if kept := repository.left_to_git(bases, tree):
+            sides = repository.changes(taken, parent, globs)
+            paths += [path for path in kept if path in sides]
+        return paths
 
     def _tested_before(self, progress: Progress, parent: str, tree: str, text: str) -> Built | None:
         """Return the commit of an earlier test, if it is the one that would be made now."""

@@ -41,6 +41,7 @@ _READING = (
 )  # fmt: skip
 
 T = TypeVar("T")
+_Conclude = Callable[[Checkout, Callable[[float], Ended]], tuple[str, Report]]
 
 
 class Assignment(msgspec.Struct, frozen=True):
@@ -150,7 +151,7 @@ class Attempt:
     def run(self, base: str, *, is_outdated: bool) -> Returned:
         """Work from a commit. An attempt that `is_outdated` only hands in what was saved."""
         ctx, assignment = self._ctx, self._assignment
-        conclude = self._hand_in_saved if is_outdated else self._conclude
+        conclude = partial(self._with_pulls, self._hand_in_saved if is_outdated else self._conclude)
         scale = 1 if is_outdated else assignment.scales.get(self._name, 1)
         with contextlib.ExitStack() as held:
             runner = self._command.reserving(ctx, scale, held)
@@ -176,6 +177,19 @@ class Attempt:
     def _check(self) -> None:
         if self._ctx.cancelled or self._is_stopped():
             raise Cancelled("the attempt was stopped")
+
+    def _with_pulls(
+        self, conclude: _Conclude, clone: Checkout, run: Callable[[float], Ended]
+    ) -> tuple[str, Report]:
+        """Add to a report which commits the agent has merged, or has rebased the item on."""
+        summary, report = conclude(clone, run)
+        start, repository = self._assignment.start, self._command.repository
+        known = start.sides(self._assignment.item)[1]
+        if start.patch is None and len(start.bases) == 1:
+            known = [*known, clone.base]  # It may have begun at a newer tip.
+        found = self._patiently(clone, partial(clone.builds_on, start.bases))
+        pulled = [it for it in found if not repository.contains(known, [it])]
+        return summary, msgspec.structs.replace(report, pulled=pulled)
 
     def _hand_in_saved(self, clone: Checkout, run: Callable[[float], Ended]) -> tuple[str, Report]:
         self._prepared_by = None

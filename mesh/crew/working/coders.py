@@ -147,6 +147,7 @@ def _review_inputs(ctx: Context, host: Host, question: Question) -> dict[str, st
     base, tree = repository.tree_of(question.snapshot, ctx.blobs_sync.get)
     if (base, tree, facts.revision) != (question.base, question.tree, question.revision):
         raise NoRetry("the item or its change is not the one that the question names")
+    taken = question.snapshot.sides(question.item)[0]
     prompt = review_prompt(
         facts.task,
         facts.instructions,
@@ -154,5 +155,7 @@ def _review_inputs(ctx: Context, host: Host, question: Question) -> dict[str, st
         diff=repository.diff(base, tree),
         old_tests=question.old_tests,
         is_whole=bool(host.settings.reviewers),
+        taken=taken,
+        left_to_git=repository.left_to_git(question.snapshot.bases, tree) if taken else (),
     )
     return {"prompt": prompt, "base": repository.stand_in(tree, [base], "The change to review")}

@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from mesh.crew.conflicts import FOLDER
 from mesh.crew.records import Ending, Item, Order, clipped
 
 DIFF_BYTES = 100_000
@@ -49,7 +50,9 @@ def work_prompt(
         conflicts = (
             f"{'The merge conflicts.' if item.merge else what} Resolve each "
             "conflict so that both keep their purpose, and remove the markers. The first side of a "
-            f"conflict is the branch.\n\n{conflicts}"
+            "conflict is the branch. If a conflict cannot have markers, as in a binary or a "
+            f"deleted file, the folder {FOLDER} describes it and has the other version. Put in "
+            f"place what should stay, and then delete that folder.\n\n{conflicts}"
         )
     continued = "The files already have an earlier change for this task. Continue from it."
     how = (
@@ -101,8 +104,21 @@ def review_prompt(
     diff: str,
     old_tests: str,
     is_whole: bool,
+    taken: str = "",
+    left_to_git: Sequence[str] = (),
 ) -> str:
-    """Return what a reviewer is asked. Unless its review `is_whole`, it judges only `old_tests`."""
+    """Return what a reviewer is asked. Unless its review `is_whole`, it judges only `old_tests`.
+
+    A change may merge the base's commit `taken`, and keep git's choice in some conflicts.
+    """
+    merge = taken and (
+        f"The change merges the commit {taken} of the team's base. What you see of it is what "
+        "differs from git's own merge."
+    )
+    kept = (
+        "These files conflict, and the change keeps git's choice: the branch's version, or the one "
+        f"that was not deleted.\n\n{_indented(left_to_git)}"
+    )
     reasons = (
         "is wrong, leaves part of the task undone, weakens a test, or does something that the task "
         "does not ask for"
@@ -122,6 +138,7 @@ def review_prompt(
         _task(item, notes),
         _section("The team's instructions", instructions),
         _section("The change", _indented(clipped(diff, DIFF_BYTES).split("\n"))),
+        _section("Its merge", _joined(merge, kept * bool(left_to_git))),
         _section("The branch's own tests", dispute),
         _section(
             "Your answer",

@@ -57,6 +57,28 @@ def test_a_conflict_goes_to_an_agent_whose_own_edits_are_checked_and_reviewed(sh
 
 
 @slow
+def test_an_agent_decides_a_binary_conflict_with_the_base_and_its_reviewer_is_told(shop):
+    script = f"""{KEEPS_PROMPT}
+    if [ $MESH_ITEM = a ]; then printf '\\0crew' | tee logo > icon
+    elif [ ! -e careless ]; then touch careless
+    else cp .mesh-conflicts/logo logo; rm -r .mesh-conflicts careless; fi"""
+    reviewer = {"command": 'cat > "$NOTES/review"; echo APPROVE', "slots": 0}
+    shop.configure({"ann": script, "bob": reviewer}, reviewers=["bob"])
+    shop.backlog("A")
+    shop.run().ends()
+    shop.commit("Draw", {"logo": "\0team", "icon": "\0team"})
+
+    assert shop.run().ends().items["_base"]["round"] == 2
+
+    assert files(shop) == ["README", "icon", "logo"]
+    assert [shop.git("show", f"crew/backlog:{it}") for it in ("icon", "logo")] == [
+        "\0crew",
+        "\0team",
+    ]
+    assert "was not deleted.\n\n    icon\n" in (shop.notes / "review").read_text()
+
+
+@slow
 def test_what_was_squashed_and_reverted_stays_away_and_new_items_begin_on_the_merge(shop):
     shop.configure(
         {"ann": f'{WRITES}; ls > "$NOTES/$MESH_ITEM"'}, item_test="[ -e $MESH_ITEM.txt ]"

@@ -86,6 +86,34 @@ def test_a_lent_machines_change_waits_for_a_person_unless_it_is_trusted(shop, ot
     assert "Mesh-Agent: codex@bob" in shop.git("log", "-1", "crew/backlog")
 
 
+def test_a_lent_machines_merge_of_the_base_stays_a_merge_over_two_attempts(shop, other):
+    script = """if grep -q '^<<<<<<<' README; then echo both > README
+    elif grep -q Merge; then git fetch -q origin; git merge origin/main; echo "PARTIAL: README"
+    else echo ours > README; fi"""
+    reviewer = {"command": 'cat > "$NOTES/review"; echo APPROVE', "slots": 0}
+    shop.configure(
+        {"ann": reviewer}, branch="origin/crew", separate=True, trusted="bob", reviewers=["ann"]
+    )
+    shop.backlog("A")
+    other.configure({"codex": script})
+    with shop.peers(1) as folder:
+        run = shop.run("--dir", folder)
+        run.until("a", "working")
+        other.start("work", shop.start("work", "--invite", "bob").ends().stdout.strip())
+        run.ends()
+        moved = shop.commit("Edit", {"README": "theirs\n", ".github/ci": "the team's own"})
+        shop.git("push", "-q", "origin", "main")
+        shop.revise("a", "Merge origin/main.")
+
+        shop.run().ends()
+
+    shop.git("fetch", "-q")
+    review = (shop.notes / "review").read_text()
+    assert ("+both" in review, moved in review, ".github" in review) == (True, True, False)
+    assert (shop.git("rev-parse", "origin/crew-a^2"), len(other.attempts)) == (moved, 3)
+    assert shop.git("diff", "--name-only", "main...origin/crew-a") == "README"
+
+
 def test_a_test_that_was_asked_for_before_trust_was_withdrawn_does_not_run(shop, other):
     idle = {"ann": {"command": "false", "slots": 0}}
     test = 'if [ -e a.txt ] && mkdir "$NOTES/tested"; then sleep 600; fi'

@@ -215,6 +215,9 @@ def test_an_existing_branch_adopts_a_base_that_has_it_but_only_a_crews_follows_a
     assert [base_of(f"origin/{it}") for it in names] == ["feature", "main", "", ""]
     shop.git("remote", "set-head", "origin", "feature")
     assert [base_of(f"origin/{it}") for it in names] == ["feature", "feature", "", ""]
+    shop.git("branch", "-u", "origin/feature")
+    shop.git("branch", "crew/unpushed", shop.commit("Not pushed", {"local": "x"}))
+    assert base_of("crew/unpushed") == "origin/feature"
 
 
 def test_the_usual_base_is_heads_branch_or_its_upstream_and_a_remotes_if_the_crews_is(shop):
