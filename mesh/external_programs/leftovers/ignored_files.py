@@ -6,7 +6,7 @@ accident. Git cannot tell the two apart, so this judges by a file's kind and pla
 - What the setup has made, caches, and what is built from other files are leftovers.
 - Source is work, unless the project ignores that very place or file, and the change does not use
   it. Data is work if the change names it, or if it lies beside such source.
-- Any other source or data is doubtful. It is left out, and named.
+- Any other text is doubtful. Unless it lies beside work, it is left out, and named.
 """
 
 import functools
@@ -31,14 +31,16 @@ _SOURCE = re.compile(
 )
 _DATA = re.compile(r".*\.(?:jsonl?|xml|html?|txt|[ct]sv|svg|png|jpe?g|gif|webp|ico|woff2?|ttf)")
 _TOOLS_FOLDER = re.compile(
-    r"\..*|node_modules|bower_components|__pycache__|site-packages|.*\.(?:egg|dist)-info|htmlcov"
+    r"node_modules|bower_components|__pycache__|site-packages|.*\.(?:egg|dist)-info|htmlcov"
     r"|playwright-report|test-results|storybook-static|Pods|Debug|Release|cmake-build-.*"
+    r"|\.(?:.*cache.*|v?env|[tn]ox|eggs|hypothesis|next|nuxt|output|svelte-kit|angular|astro|turbo"
+    r"|vite|yarn|pnpm-store|nyc_output|gradle|terraform|dart_tool|build|bundle|direnv|mesh)"
 )
 _TOOLS_FILE = re.compile(
     r"\.(?!.*\.(?:example|sample|template)$).*|.*[-.]lock\.\w+|(?:coverage|junit|cobertura)\b.*\.(?"
-    r":xml|json|txt|html)"
+    r":xml|json|txt|html)|.*~|.*\.(?:log|out|tmp|bak|orig|rej|pid|lock|map|tsbuildinfo|lcov|[od])"
 )
-_TOOLS_SIGNS = ("CACHEDIR.TAG", "pyvenv.cfg", "conda-meta", "CMakeCache.txt", ".git")
+_TOOLS_SIGNS = ("CACHEDIR.TAG", "pyvenv.cfg", "conda-meta", "CMakeCache.txt", ".git", "refs/heads")
 _PRODUCTS = ("dist", "target", "coverage", "obj", "_build", "_site")
 """At the top or beside a manifest, these folders have only products."""
 _MIXED = ("build", "out", "output", "site", "public", "vendor", "deps", "tmp", "temp", "scratch")
@@ -107,13 +109,15 @@ def judge(top: Path, run: Run, base: str, entries: Sequence[str], new: Sequence[
     written = functools.cache(lambda: _written(top, run, base, new))
 
     def is_work(path: PurePosixPath) -> bool:
-        root, is_source = project.root_of(path), not _DATA.fullmatch(path.name)
+        root, is_data = project.root_of(path), bool(_DATA.fullmatch(path.name))
+        is_source = bool(_SOURCE.fullmatch(path.name)) or heads[path].startswith(b"#!")
         is_meant = (
             _names_its_place(*rules[str(path)], path)
             or root in built
             or project.is_output(root, _MIXED)
+            or (root != path and root.name.startswith("."))
         )
-        if sizes[root] > FOLDER_LIMIT or (is_meant and not is_source):
+        if sizes[root] > FOLDER_LIMIT or not (is_source or (is_data and not is_meant)):
             return False
         if is_source and not is_meant:
             return True
@@ -183,11 +187,9 @@ class _Project:
 
 def _head_of(file: Path) -> bytes | None:
     """Return the beginning of a file that somebody may have written, or None for any other."""
-    is_known = bool(_SOURCE.fullmatch(file.name) or _DATA.fullmatch(file.name))
-    if _TOOLS_FILE.fullmatch(file.name) or (file.suffix and not is_known):
+    if _TOOLS_FILE.fullmatch(file.name) or (head := _read(file, 500)) is None:
         return None
-    head = _read(file, 500)
-    return head if is_known or (head and head.startswith(b"#!")) else None
+    return head if b"\0" not in head or _DATA.fullmatch(file.name) else None
 
 
 def _read(file: Path, most: int = SOURCE_BYTES) -> bytes | None:
