@@ -605,7 +605,7 @@ name."""
 
 
 def script_of(skill: SkillLike) -> list[int]:
-    """Returns the `Register.script` numbers of a skill, given as a function or embedded name."""
+    """Returns the numbers that identify the script that defines a skill, or [] if unknown."""
     if isinstance(skill, str):
         return embedded_scripts.get(skill.partition("@")[0], [])
     return getattr(getattr(skill, "__mesh_skill__", None), "script", [])

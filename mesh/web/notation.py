@@ -43,7 +43,7 @@ def is_same(one: Any, other: Any) -> bool:
 
 
 def is_typable(text: str) -> bool:
-    """Return whether a browser's field keeps a text. It turns a carriage return into a newline."""
+    """Return whether a text survives a browser's field, which changes control characters."""
     return not _UNTYPABLE.search(text)
 
 

@@ -64,7 +64,7 @@ class Viewer:
 
     Attributes:
         main: where the view goes.
-        skills: the names of those that are hosted.
+        skills: the names of the hosted skills.
         has_other_hosts: whether some peers of the mesh are on other machines.
         away: the names of the members that do not run, or are suspected of that.
         peers_running: the header's figure, such as "2 of 3", or "" while it is not known.

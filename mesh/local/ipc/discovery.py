@@ -156,8 +156,8 @@ def natural_key(name: str) -> tuple[tuple[int, int, str], ...]:
 def read_mesh(folder: Path, *, as_stored: bool = False) -> MeshFile:
     """Read a mesh folder's description, with its peers in natural order.
 
-    A copy names the sockets of its original until its own peers start. They are replaced by the
-    copy's own, unless `as_stored` is set.
+    A copied mesh folder names the sockets of its original until its own peers start. Those paths
+    are replaced by the copy's own, unless `as_stored` is set.
 
     Raises:
         NoMesh: there is no mesh in this folder, or `mesh.json` cannot be read.

@@ -27,7 +27,7 @@ class MissingSlash(UserWarning):
 
 
 class MissedText(UserWarning):
-    """A filter has selected nothing, and takes a stored text for a number or a list."""
+    """A filter has selected nothing, because it expects a number or a list where text is stored."""
 
 
 class Probe(BoardAsked, frozen=True):

@@ -21,10 +21,10 @@ PASSING = ("Unavailable", "OutcomeUnknown", "Busy")
 
 
 def checked_name(what: str, name: str) -> str:
-    """Returns the name of a topic or a subscription.
+    """Validates the name of a topic or a subscription, and returns it.
 
     Raises:
-        TypeError, ValueError: It is not valid.
+        TypeError, ValueError: The name is not valid.
     """
     if not re.match(NAME_PATTERN, typed(what, name, str)):
         raise ValueError(

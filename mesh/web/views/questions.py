@@ -122,7 +122,7 @@ class QuestionCards:
         return len(self._cards)
 
     async def show(self, questions: list[dict[str, Any]], *, is_complete: bool) -> None:
-        """Show these questions. An incomplete list removes none, as a leader may just be away."""
+        """Show these questions. An incomplete list removes no card, as a leader may be away."""
         shown = {each["id"]: each for each in questions}
         for gone in self._fields.keys() - shown.keys() if is_complete else ():
             self._close(gone)
