@@ -105,8 +105,8 @@ class Tracker:
 
     is_committed, edited_at = False, 0.0
 
-    def __init__(self, world):
-        self.world = world
+    def __init__(self, world, seed):
+        self.world, self.random = world, random.Random(f"tracker {seed}")
         self.rows = {
             id: {"id": id, "title": id, "body": "after: a\n0" if id == "c" else "0"} for id in "abc"
         }
@@ -148,7 +148,7 @@ class World:
         self.logs = {id: [] for id in self.accounts}
         self.board, self.runs, self.commits, self.reverted = {}, {}, {}, {}
         self.now, self.budget, self.spent, self.is_calm = 0.0, chance.choice((4, 1000)), 0, False
-        self.items, self.tracker = {}, Tracker(self)
+        self.items, self.tracker = {}, Tracker(self, seed)
         self.tracker.refresh()
         self.hosts = [Host(self), Host(self)]
 
@@ -185,7 +185,10 @@ class World:
     def needs_nothing(self, id):
         """Return whether a person has accepted an item's commits, and no work has come since."""
         account = self.accounts[id]
-        has_no_work = account.tree in ("", account.landed)
+        # A workflow that has failed before it took in its first result is then not redriven.
+        runs = [run for (each, _), run in self.runs.items() if each == id]
+        is_unrecorded = any(it.state == "failed" and not it.progress.tree for it in runs[-1:])
+        has_no_work = is_unrecorded or account.tree in ("", account.landed)
         return id in self.commits and has_no_work and self.is_accepted(id, "")
 
     @property
@@ -330,7 +333,7 @@ class World:
         chance, id = self.random, self.random.choice([*self.items])
         account = self.accounts[id]
         match chance.choice(
-            ("accept", "accept", "revise", "edit", "revert", "crash", "fail", "raise", "return")
+            ("accept", "accept", "revise", "edit", "revert", "crash", "fail", "raise")
         ):
             case "accept" | "revise" as kind:
                 self.give(id, kind)
@@ -340,8 +343,6 @@ class World:
                 self.tracker.change(id, body="after: a\n" * (id == "c") + f"{self.tick()}")
                 self.tracker.refresh()
                 account.unasked_since = 0.0
-            case "return":
-                self.leave_and_return(chance.choice([*self.commits, id]))
             case "revert" if len(self.commits.get(id, ())) == 1:
                 [commit] = self.commits.pop(id).values()
                 self.reverted[id], account.reverted_at = (commit, f"{self.tick()}"), self.now
@@ -353,10 +354,18 @@ class World:
                 self.budget += 4 * (kind == "raise")
                 self.hosts[chance.randrange(2)] = Host(self)
 
+    def use_tracker(self):
+        """Have an issue leave the list and return, or answer one that waits after its landing."""
+        id = self.tracker.random.choice([*self.commits] or [*self.items])
+        if id in self.commits and self.hosts[0].shown(id).stage == "needs-person":
+            self.give(id, "accept")
+        else:
+            self.leave_and_return(id)
+
     def leave_and_return(self, id):
         account, tracker, item = self.accounts[id], self.tracker, self.items[id]
         is_done = self.is_done(id) or self.needs_nothing(id)
-        why = self.random.choice(("wrong list", "label", "reopened", "listed as closed"))
+        why = tracker.random.choice(("wrong list", "label", "reopened", "listed as closed"))
         if id in self.commits and not is_done:
             why = "wrong list"
         if why == "listed as closed":
@@ -404,6 +413,8 @@ class World:
     def play(self, steps=250):
         for _ in range(steps):
             self.interfere() if self.random.random() < 0.12 else self.step()
+            if self.tracker.random.random() < (0.06 if self.commits else 0.004):
+                self.use_tracker()
         self.is_calm, self.hosts = True, [host := Host(self)]
         for _ in range(STEPS_LIMIT):
             self.step()
