@@ -1,7 +1,7 @@
 """Makes the commits that the queue tests, and lands them. This is the queue's use of git.
 
 Invariants:
-    crew-once: an item with one text lands at most once, and so does each instruction for it,
+    crew-once: a request with one text lands at most once, and so does each instruction for it,
         because their trailers are looked for on the tip from which the compare-and-swap moves the
         branch.
     crew-no-placeholder: a change that adds the placeholder of a removed secret never lands, whoever
