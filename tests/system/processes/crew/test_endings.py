@@ -130,3 +130,20 @@ def test_an_attempt_that_overspends_the_budget_still_lands(shop):
     shop.configure(agents, budget=20)
     shop.run().ends()
     assert len(shop.attempts) == 2
+
+
+def test_no_acceptance_makes_an_empty_commit(shop):
+    shop.configure({"ann": f'[ "$MESH_ITEM" = idle ] || {{ {WRITES}; }}'})
+    shop.backlog("Idle", "Edited\nFirst.")
+    said = shop.start("run", "backlog.md").ends(1).stdout
+    assert ("remove it from the backlog" in said, "--accept" in said) == (True, False)
+    assert "idle has no change" in shop.revise("idle", "--accept", status=2).stderr
+    tip = shop.git("rev-parse", "crew/backlog")
+    shop.backlog("Edited\nFirst!")
+    shop.run().ends(1)
+
+    assert tip[:10] in shop.start("show", "edited").ends().stdout.partition("Earlier commits")[2]
+    shop.revise("edited", "--accept")
+
+    assert shop.run().ends().items["edited"]["stage"] == "landed"
+    assert shop.git("rev-parse", "crew/backlog") == tip
