@@ -359,7 +359,7 @@ def test_a_backlog_that_is_gone_passes_on_its_name(shop, text, stage):
     crew.run(OPEN + OTHER)
     crew.land()
     (shop.top / crew.file).unlink()
-    crew.file = "docs/backlog.md"
+    crew.file = "plans/backlog.md"
 
     assert (crew.run(text)["update"], crew.name) == (stage, "backlog")
 
