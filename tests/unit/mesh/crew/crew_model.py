@@ -208,7 +208,9 @@ class World:
         facts = self.facts(id)
         while (decision := stages.decide(progress, facts, self.rules)).action == "check":
             concerns = ["it is protected"] * (self.random.random() < 0.15)
-            stages.checked(progress, Checked("", concerns, self.random.choice(("", "", "due"))))
+            old_tests = self.random.choice(("", "", "due"))
+            is_disputed = progress.tree in self.accounts[id].disputed  # It still alters the tests.
+            stages.checked(progress, Checked("", concerns, "due" if is_disputed else old_tests))
         stages.show(progress, decision, self.now)
         if self.is_calm or decision.action != "rest" or self.random.random() < 0.8:
             self.board[id] = progress  # Otherwise its last write is lost.
