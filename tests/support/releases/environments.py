@@ -34,7 +34,8 @@ def make_environment(folder, source, project):
     for name, target in {**wheel.metadata.core.scripts, "pytest": "pytest:console_main"}.items():
         module, _, function = target.partition(":")
         script = python.with_name(name)
-        script.write_text(f"#!{python}\nimport {module}\nraise SystemExit({module}.{function}())\n")
+        call = f"if __name__ == '__main__':\n    raise SystemExit({module}.{function}())"
+        script.write_text(f"#!{python}\nimport {module}\n{call}\n")  # Process pools import it.
         script.chmod(0o755)
     return python
 
