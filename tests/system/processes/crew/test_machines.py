@@ -179,6 +179,19 @@ def test_a_second_host_finishes_what_a_killed_one_has_pushed(shop, origin, other
     assert sorted(item for _, item in shop.attempts + other.attempts) == ["a", "b", "c", "d"]
 
 
+def test_a_host_does_not_join_the_crew_of_another_list_with_the_same_name(shop, other):
+    for host in (shop, other):
+        host.configure({"ann": "false"}, branch="origin/crew", rounds=1)
+        host.write({"web/list.md": "## Menu\n", "api/list.md": "## Prices\n"})
+    with shop.peers(1) as folder:
+        shop.start("run", "web/list.md", "--dir", folder).ends(1)
+
+        refused = other.start("run", "api/list.md", "--dir", folder).ends(2)
+
+    assert "has web/list.md as the backlog list" in refused.stderr
+    assert other.attempts == []
+
+
 @needs_sandbox
 def test_a_known_agents_code_runs_unconfined_at_another_host_only_with_force(shop, other):
     leak, test = other.notes / "leak", "[ ! -e a.sh ] || sh a.sh"
