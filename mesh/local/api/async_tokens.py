@@ -86,7 +86,7 @@ class AsyncTokens:
                 and release only those of its principal.
             votes: The skills on which it may hold votes, as in `skills`. Its principal pays for
                 the voters.
-            sends: The messages that it may send to **any principal's** runs, as ``SKILL:MESSAGE``,
+            sends: The messages that it may send to any principal's runs, as ``SKILL:MESSAGE``,
                 such as ``order:paid``. This is for a service, such as a webhook, which then needs
                 no `skills`. A customer's token sends what a workflow lists in ``caller_sends``.
 
