@@ -148,6 +148,7 @@ class Request(msgspec.Struct, frozen=True, omit_defaults=True):
         ticked: How many done items have had its id: lately, and `most_ticked` at most.
         is_reopened: Whether its issue has ever been reopened, if its tracker has said so.
         updated: When its issue has last changed, or 0 if its tracker has not said so.
+        title: Its title, if an edit of that has changed the request. It then counts as its text.
     """
 
     follows: str = ""
@@ -160,9 +161,11 @@ class Request(msgspec.Struct, frozen=True, omit_defaults=True):
     most_ticked: int = 0
     is_reopened: bool | None = None
     updated: float = 0.0
+    title: str = ""
 
     def digest(self, of_text: str) -> str:
         """Return its digest, given that of its text. The first request has the text's own."""
+        of_text = digest(of_text, *self.title.casefold().split()) if self.title else of_text
         return digest(of_text, self.follows, str(self.number)) if self.follows else of_text
 
     def has_landed(self, commits: Mapping[str, str]) -> bool:

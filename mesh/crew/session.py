@@ -17,7 +17,7 @@ import mesh
 from mesh import Agent, Client, MeshError
 from mesh.crew import agreement, cleanup
 from mesh.crew.backlog.live import LiveBacklog
-from mesh.crew.backlog.naming import backlog_name, place_of
+from mesh.crew.backlog.naming import backlog_name, check_not_renamed, place_of
 from mesh.crew.board import CrewBoard
 from mesh.crew.branches import adopted_base, open_base, open_branch, usual_base
 from mesh.crew.confinement import ADVICE, SandboxRule, check_sandbox
@@ -122,6 +122,8 @@ class Session:
             )
         self.backlog = LiveBacklog(file, repository, settings, self.branch, warn, watches=watches)
         self.backlog.tell()
+        if not is_forced:
+            check_not_renamed(repository, file, settings.backlog, self.backlog.current)
         if not settings.test:
             raise CrewError(
                 f'a crew needs the command of your tests: add --test "…", or `test` in {FILE}'

@@ -23,7 +23,7 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
 from io import FileIO
@@ -314,6 +314,7 @@ class Checkout(abc.ABC):
                 tree, inner, _ = take_snapshot(view, self._index, self.base)
                 made = {path: new for path, (_, new) in view.differences(self.base, tree).items()}
                 self.notes |= {"copied": copied, "prepared": made, "inner": inner}
+                self.notes["stamps"] = self._stamps(copied)
                 with view.with_tracked(self._index, self.base) as own:
                     self.notes["ignored"] = ignored_entries(own.run)
 
@@ -550,7 +551,11 @@ class Checkout(abc.ABC):
                 clones.append(path)
             elif path in prepared:
                 mixed.append(path)
+        stamps = self.notes.get("stamps", {})
+        present = self._stamps(stamps)
+        edited = [it for it in stamps if present.get(it) != stamps[it] and it not in changed]
         named = {
+            "leaves out its edit of {}, which was copied and which git ignores": edited,
             "includes what the setup has written to {}": mixed,
             "includes {}, which git ignores, because that looks like source": ignored.work,
             "leaves out {}, which git ignores and the change does not use": ignored.doubtful,
@@ -562,6 +567,11 @@ class Checkout(abc.ABC):
         ]
         left_out = {path: entry for path, entry in left_out.items() if entry.mode != ABSENT}
         return _Work(base, head, view.edited(tree, undone), left_out, warnings)
+
+    def _stamps(self, paths: Iterable[str]) -> dict[str, list[int]]:
+        """Return the size and the time of those of some paths that are ordinary files."""
+        found = {it: (self.path / it).lstat() for it in paths if os.path.isfile(self.path / it)}
+        return {path: [it.st_size, it.st_mtime_ns] for path, it in found.items()}
 
     def _ignored(self, view: View) -> Ignored:
         """Judge the files that git ignores, apart from those of the preparation."""

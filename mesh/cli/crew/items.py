@@ -66,7 +66,7 @@ def show(
             return
         records = orders.read(board, id)  # What changes after this counts as not seen.
         row, details = read_details(board, id)
-        Shown(board.names, id).remember(records.seen)
+        Shown(board.names, id, getpass.getuser()).remember(records.seen)
         if as_json:
             print_json(msgspec.to_builtins(row) | msgspec.to_builtins(details))
             return
@@ -120,8 +120,8 @@ def revise(
         fail("give either the TEXT of your instructions, or --accept", USAGE)
     with explained(), opened_crews(folder) as crews:
         (board, id), by = crews.find(item), getpass.getuser()
-        records, shown = orders.read(board, id), Shown(board.names, id)
-        seen = shown.seen_by(by, records)
+        records, shown = orders.read(board, id), Shown(board.names, id, by)
+        seen = shown.seen(records)
         try:
             if text is None:
                 order = orders.accept(records, seen, by, time.time())

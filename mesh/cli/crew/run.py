@@ -40,7 +40,7 @@ def run(
         typer.Option(
             "--force",
             help="Make this host's rules, such as `test` and `vote`, those of a crew that other "
-            "hosts have run with different ones.",
+            "hosts have run with different ones. Also have a renamed backlog done anew.",
         ),
     ] = False,
     watches: Annotated[

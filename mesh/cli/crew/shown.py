@@ -25,8 +25,9 @@ class _Known(msgspec.Struct, frozen=True):
 class Shown:
     """This user's knowledge of one item. It is kept outside the repository, which `--dir` lacks."""
 
-    def __init__(self, names: Names, id: str) -> None:
-        self._file = state_folder() / "shown" / f"{digest(names.crew, id)}.json"
+    def __init__(self, names: Names, id: str, person: str) -> None:
+        self._file = state_folder() / "shown" / f"{digest(names.crew, id, person)}.json"
+        self._person = person
 
     def remember(self, seen: Seen) -> None:
         """Record that the user has been shown the item."""
@@ -36,7 +37,7 @@ class Shown:
         """Record that the user has given an order, and so expects the item to change."""
         self._write(_Known(None, frozenset([*(order.seen or ()), order.key])))
 
-    def seen_by(self, person: str, records: Records) -> Seen:
+    def seen(self, records: Records) -> Seen:
         """Return what the user's next order names."""
         try:
             known = msgspec.json.decode(self._file.read_bytes(), type=_Known)
@@ -46,7 +47,7 @@ class Shown:
             raise CrewError(
                 f"cannot read {self._file} ({error}): look at the item with `mesh crew show`"
             ) from None
-        keys = {it.key for it in records.orders if it.by == person or it.key in known.orders}
+        keys = {it.key for it in records.orders if it.by == self._person or it.key in known.orders}
         return known.look or msgspec.structs.replace(records.seen, orders=frozenset(keys))
 
     def _write(self, known: _Known) -> None:

@@ -18,6 +18,7 @@ from mesh.crew.ids import ID_BYTES, slug
 from mesh.crew.records import digest
 from mesh.crew.repository import Repository
 from mesh.crew.trailers import marks_in
+from mesh.external_programs.changes import listed
 from mesh.local.parsing.texts import read_at_most
 
 DIGEST_CHARACTERS = 8
@@ -63,6 +64,32 @@ def backlog_name(repository: Repository, file: Path) -> str:
     # Only release 0.7 has named a plan after its file. Plans keep their tasks, and count upwards.
     is_first = all(_count(it, landed) < count for it in others if it < top / place)
     return plain if 2 * count > len(landed) and count >= best and is_first else own
+
+
+def check_not_renamed(repository: Repository, file: Path, name: str, read: Backlog) -> None:
+    """Refuse to begin a crew for a renamed file whose open items have landed under its old name.
+
+    It may be the same list, or a checklist that is used again.
+
+    Raises:
+        CrewError: It is such a file.
+    """
+    memory, top, place = Home(repository).read(), repository.top, place_of(repository, file)
+    if name in memory.files or _landed(repository, name):
+        return
+    earlier = {it: old for old, it in memory.files.items() if is_moved(memory, old, read)}
+    if not PurePath(place).is_absolute() and repository.resolve("HEAD"):
+        words = "log", "--follow", "--no-show-signature", "--format=", "--name-only", "-z"
+        paths = repository.git(*words, "--", f":(literal){place}").split("\0")
+        earlier = {it: name_of(PurePath(it)) for it in paths if it} | earlier
+    wanted = {(item.id, item.text_digest) for item in read.items}
+    for path, old in earlier.items():
+        if not (top / path).exists() and (again := wanted & _landed(repository, old)):
+            raise CrewError(
+                f"{place} would begin a new crew, but {listed(sorted(id for id, _ in again))} "
+                f"landed when it was {path}. Tick or remove what is done, give the file its old "
+                "name to go on with that crew, or pass --force to have those items done again"
+            )
 
 
 def _path_name(place: PurePath, taken: Collection[str]) -> str:

@@ -10,6 +10,9 @@ another digest, so no earlier trailer, acceptance or review counts for it.
     was missing only from commits that HEAD does not have         the request that has landed
     has left the backlog and returned, or may have                in doubt, and waits for a person
 
+An edit of a title alone gives the item another digest too, as an edit of its text would, unless it
+is a mere renaming. It is none if the item has no text, or if only the title's symbols differ.
+
 Invariants:
     crew-present-request: an item that is known to have left the backlog since it landed counts as
         landed only if its tracker or git shows that it has not been asked for again.
@@ -19,12 +22,14 @@ Invariants:
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Protocol
 
 from msgspec.structs import replace
 
 from mesh.crew.backlog.drafts import Signs
 from mesh.crew.backlog.reading import Backlog
+from mesh.crew.ids import slug
 from mesh.crew.orders import ORDERS_LIMIT
 from mesh.crew.records import Item, Order, Request
 
@@ -98,6 +103,8 @@ class Requests:
                 request = self._after_leaving(item)
             elif texts.get(id) == item.text:  # Otherwise this host has an older file.
                 request = self._present(item)
+                if _is_reworded(self.stored.get(id), item):
+                    request = replace(request, title=item.title)
                 if self._is_copy(item, landed.get(item.text_digest, ())):
                     request = replace(request, is_copy=True)
             if (changed := replace(item, request=request)) != self.stored.get(id):
@@ -149,12 +156,11 @@ class Requests:
         """Return the latest request for an item's text that git has a trailer for, or the first."""
         digests = self.past.digests(item.id)
         for place, digest in enumerate(digests):
-            if digest == item.text_digest:
-                break
-            for follows in digests[place + 1 :]:
-                for request in (Request(follows, it) for it in range(ORDERS_LIMIT + 1)):
-                    if request.digest(item.text_digest) == digest:
-                        return request
+            later = product(digests[place + 1 :], range(ORDERS_LIMIT + 1))
+            for (follows, number), title in product([("", 0), *later], ("", item.title)):
+                request = Request(follows, number, title=title)
+                if request.digest(item.text_digest) == digest:
+                    return request
         return Request()
 
     def _is_settled(self, item: Item) -> bool:
@@ -207,6 +213,13 @@ class Requests:
             for other in others
             if other != item.id
         )
+
+
+def _is_reworded(before: Item | None, item: Item) -> bool:
+    """Return whether an item asks for something else by its title alone."""
+    if before is None or before.title.casefold().split() == item.title.casefold().split():
+        return False
+    return not item.text.strip() or slug(before.title) == slug(item.title)
 
 
 def _is_listed(item: Item | None) -> bool:

@@ -172,10 +172,10 @@ def test_the_command_line_names_its_last_look_once_and_then_the_orders_that_it_k
     desk, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    shown = Shown(Names("crew"), "a")
+    shown = Shown(Names("crew"), "a", "me")
 
     def answer():
-        order = orders.revise(desk.records, shown.seen_by("me", desk.records), "Yes.", "me", 1.0)
+        order = orders.revise(desk.records, shown.seen(desk.records), "Yes.", "me", 1.0)
         shown.remember_order(order)
         desk.deliver(order)
         desk.work("blocked", DROP)

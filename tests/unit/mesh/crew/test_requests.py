@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 from mesh.crew import stages
 from mesh.crew.backlog.live import LiveBacklog
-from mesh.crew.backlog.naming import backlog_name
+from mesh.crew.backlog.naming import backlog_name, check_not_renamed
 from mesh.crew.board import ITEMS
 from mesh.crew.branches import open_base, open_branch
 from mesh.crew.commits import message
+from mesh.crew.errors import CrewError
 from mesh.crew.home import Home
 from mesh.crew.host import Host
 from mesh.crew.records import Order, Progress
@@ -60,6 +61,7 @@ class Crew:
         branch.base = open_base(repository, "", "main")
         branch.create()
         self.backlog = LiveBacklog(file, repository, settings, branch, print)
+        check_not_renamed(repository, file, name, self.backlog.current)
         self.board = board = self.boards[name]
         board.names = Home(repository).names(name, branch.name, "")
         self.backlog.share(board)
@@ -116,6 +118,9 @@ NEVER, REOPENED = issue(stateReason=""), issue(stateReason="REOPENED")
         pytest.param([TICKED + OPEN, OPEN], LANDED, id="its twin is tidied away"),
         pytest.param([TICKED + OPEN, OPEN, TICKED + OPEN], PERSON, id="and one is there again"),
         pytest.param([OPEN, TICKED, OPEN], PERSON, id="ticked and unticked"),
+        pytest.param([OPEN, "- [ ] Update > \n"], PERSON, id="its title gets a symbol"),
+        pytest.param(["## Update\nAll.", "## Update++\nAll."], PERSON, id="and it has a text"),
+        pytest.param([OPEN, "- [ ]  UPDATE\n"], LANDED, id="only its case and spaces change"),
         pytest.param(["## Update\nAll.", "## B\nB.", "## Update\nAll."], PERSON, id="removed"),
         pytest.param(
             ["## Update\nAll.", "## Update\nIt.\n# Done\n## Update\nAll."], WORK, id="done"
@@ -362,6 +367,35 @@ def test_a_backlog_that_is_gone_passes_on_its_name(shop, text, stage):
     crew.file = "plans/backlog.md"
 
     assert (crew.run(text)["update"], crew.name) == (stage, "backlog")
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_renamed_backlog_is_refused_while_it_has_items_that_have_landed(shop, is_lost):
+    crew = Crew(shop)
+    crew.commit(OPEN + OTHER)
+    crew.run()
+    crew.land("update")
+    shop.git("mv", "backlog.md", "plan.md")
+    if is_lost:
+        shop.git("commit", "-qm", "Rename")
+        crew.lose_mesh()
+    crew.file = "plan.md"
+
+    with pytest.raises(CrewError, match=r"update landed when it was backlog\.md"):
+        crew.run()
+    assert crew.run(TICKED + OTHER) == {"other": WORK}
+
+
+def test_an_issue_without_a_body_lands_for_its_present_title_and_git_remembers_that(shop):
+    crew = Crew(shop, "issues.json")
+    crew.run(issue(body="", title="Set it to 5"))
+    first = crew.items["1"].text_digest
+
+    assert crew.run(issue(body="", title="Set it to 7")) == {"1": WORK}
+    assert crew.items["1"].text_digest != first, "so work for the old title is revised"
+    crew.land()
+    crew.lose_mesh()
+    assert crew.run() == {"1": LANDED}
 
 
 def test_a_plan_keeps_the_name_that_the_last_release_has_given_it(shop):

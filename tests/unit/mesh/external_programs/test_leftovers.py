@@ -79,6 +79,20 @@ def test_text_of_an_unknown_kind_or_in_a_hidden_folder_is_never_dropped_in_silen
     assert "leaves out .vscode, bin, src/server.key, which" in change.warnings[1]
 
 
+@pytest.mark.parametrize("script", ["echo PORT=2 >> .env", "rm .env", "cat .env"])
+def test_an_edit_of_a_copied_file_that_git_ignores_is_named(ignoring, script):
+    (ignoring / ".env").write_text("HOST=a\n")
+    preparation = Preparation([".env"], "echo MADE=1 >> .env", {})
+    clone = Clones(ignoring, "attempts").open("task", "HEAD", b"", preparation, unchecked)
+    sh(clone.path, script)
+
+    change = clone.change()
+    clone.remove()
+
+    named = ["its edit of .env" in it for it in change.warnings]
+    assert (change.files, named) == ([], [True] * (script != "cat .env"))
+
+
 def test_a_folder_with_more_files_than_anybody_writes_is_named(ignoring, monkeypatch):
     monkeypatch.setattr(ignored_files, "FOLDER_LIMIT", 2)
     change = after("put lib/a.js lib/b.js lib/c.js", ignoring)
