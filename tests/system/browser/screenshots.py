@@ -103,7 +103,7 @@ def shoot_maps(browser: Browser, images: Path) -> None:
 
     for name, swarm, peers, work, size, scheme in (
         ("map", incident_swarm, 4, report, (1280, 560), "light"),
-        ("map-large", large_swarm, 100, tip_off, (1440, 860), "dark"),
+        ("map-large", large_swarm, 32, tip_off, (1440, 860), "dark"),
     ):
         with (
             tempfile.TemporaryDirectory() as scratch,
