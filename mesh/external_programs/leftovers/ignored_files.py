@@ -189,7 +189,8 @@ def _head_of(file: Path) -> bytes | None:
     """Return the beginning of a file that somebody may have written, or None for any other."""
     if _TOOLS_FILE.fullmatch(file.name) or (head := _read(file, 500)) is None:
         return None
-    return head if b"\0" not in head or _DATA.fullmatch(file.name) else None
+    is_known = _SOURCE.fullmatch(file.name) or _DATA.fullmatch(file.name)
+    return head if is_known or (head and b"\0" not in head) else None
 
 
 def _read(file: Path, most: int = SOURCE_BYTES) -> bytes | None:
