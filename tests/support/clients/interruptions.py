@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import anyio
 
-from mesh.client import AsyncClient
+from mesh.client import AsyncClient, Client
 from protocols.tasks.commands import CancelTasks
 from tests.support.clients.fake_peer import FakePeer
 from tests.support.processes.rig import PATIENCE_S
@@ -42,6 +42,14 @@ def signalled(handler: Callable[[], object], when: Callable[[], object]) -> Iter
 
 def interrupt() -> None:
     raise Interrupted
+
+
+def accepted(peer: FakePeer, client: Client) -> Callable[[], object]:
+    """Return a condition that holds once the first task runs, and its client knows its id.
+
+    A signal that arrives amid the acceptance costs the connection, and the cancel is then lost.
+    """
+    return lambda: peer.driver.executions and client.task(next(iter(peer.driver.tasks)))
 
 
 def cancelled(peer: FakePeer) -> list[str]:

@@ -8,7 +8,13 @@ import pytest
 
 from mesh.client import Client, ConnectionLost
 from tests.support.clients.fake_peer import FakePeer
-from tests.support.clients.interruptions import Interrupted, cancelled, interrupt, signalled
+from tests.support.clients.interruptions import (
+    Interrupted,
+    accepted,
+    cancelled,
+    interrupt,
+    signalled,
+)
 from tests.support.processes.rig import until
 from tests.unit.mesh.client.gates import gated_peer
 
@@ -29,11 +35,10 @@ def test_an_interrupted_call_is_stopped_and_never_made_again(
     peers: tuple[FakePeer, FakePeer], client: Client
 ) -> None:
     first, second = peers
-    with pytest.raises(Interrupted), signalled(interrupt, lambda: first.driver.executions):
+    with pytest.raises(Interrupted), signalled(interrupt, accepted(first, client)):
         client.call("sleep", seconds=30)
     assert client.call("echo", n=1) == {"n": 1}
     assert client.home == "peer-1"
-    # A call that was interrupted before its acceptance is cancelled only after the next was sent.
     until(lambda: cancelled(first), "the cancel")
     assert cancelled(first) == list(first.driver.tasks)[:1]
     assert len(first.driver.tasks) == 2

@@ -18,6 +18,7 @@ from protocols.errors import Refused
 from protocols.tasks.commands import CancelTasks
 from tests.support.clients.interruptions import (
     Interrupted,
+    accepted,
     cancelled,
     interrupt,
     once_accepted,
@@ -58,7 +59,7 @@ def interrupt_and_close(peer):
     with (
         Client(address=peer.socket) as client,
         pytest.raises(Interrupted),
-        signalled(interrupt, lambda: peer.driver.executions),
+        signalled(interrupt, accepted(peer, client)),
     ):
         client.call("sleep", seconds=30)
     client.close()
@@ -115,7 +116,7 @@ def test_another_interrupt_ends_the_wait_and_still_closes_the_client(peer, caplo
     monkeypatch.setattr(transport, "CANCELS_S", PATIENCE_S)
     refuse_cancels(peer, FOR_EVER)
     client = Client(address=peer.socket)
-    with pytest.raises(Interrupted), signalled(interrupt, lambda: peer.driver.executions):
+    with pytest.raises(Interrupted), signalled(interrupt, accepted(peer, client)):
         client.call("sleep", seconds=30)
     with pytest.raises(Interrupted), signalled(interrupt, lambda: True):
         client.close()
