@@ -328,7 +328,8 @@ def _unless_refused_for_good() -> Iterator[None]:
 def _share_of(attempt: Mapping[str, Any]) -> Share:
     if attempt["status"] not in ("failed", "crashed", "timeout", "limited"):
         return Share(1)
-    return Share.of_failure(attempt["message"] or attempt["status"], attempt["ended"] or 0.0, 1)
+    message = (attempt["message"] or "").partition("\nTraceback (")[0]
+    return Share.of_failure(message or attempt["status"], attempt["ended"] or 0.0, 1)
 
 
 def _copy(progress: Progress) -> Progress:

@@ -20,7 +20,6 @@ from mesh.crew.reports import ACTIVE, UNASSIGNED, Bill, Details, Row, headed_ins
 from mesh.definitions.quantities import amounts_text, usd_text
 from mesh.external_programs.changes import listed
 from mesh.local.parsing.texts import revealed
-from mesh.local.wording.tracebacks import without_traceback
 
 if TYPE_CHECKING:
     from mesh.crew.backlog.drafts import Skipped
@@ -239,8 +238,7 @@ def _print_bill(bill: Bill) -> None:
         cost = usd_text(each.usd) if each.usd else "no cost reported"
         print(line_of(f"  {each.agent}: {each.landed} landed, {attempts}, {cost}"))
         if each.failed:
-            error = without_traceback(each.error or "")
-            print(line_of(f"      {each.failed} failed, the latest with: {error}"))
+            print(line_of(f"      {each.failed} failed, the latest with: {each.error}"))
 
 
 def print_details(row: Row, details: Details) -> None:
