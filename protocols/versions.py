@@ -10,72 +10,15 @@ from typing import Annotated
 
 import msgspec
 
-OLDEST_VERSION = 14
+OLDEST_VERSION = 15
 """The last release's version. `mesh.migration` raises older folders to it."""
-NEWEST_VERSION = 15
+NEWEST_VERSION = 16
 JOINING = OLDEST_VERSION - 1
 """What a peer shows as its active version until it has learned the mesh's from a member.
 
 It writes the oldest version meanwhile. If it showed that, it would finalise an older mesh.
 """
-INTRODUCED: dict[str, int] = {
-    "gossip.news": 15,
-    "gossip.ask-records": 15,
-    "board.recipients": 15,
-    "partitions.bulletin": 15,
-    "protocols.partitions.messages.Bulletin": 15,
-    "protocols.partitions.messages.Edition": 15,
-    "partitions.bulletin-digest": 15,
-    "partitions.bulletin-list": 15,
-    "partitions.absences": 15,
-    "tasks.parts-elsewhere": 15,
-    "tasks.subtotals": 15,
-    "tasks.pauses:empty": 15,
-    "protocols.limits.money.subtotals.StoredSubtotal": 15,
-    "blobs.find-uploads": 15,
-    "blobs.erase-uploads": 15,
-    "blobs.uploads-found": 15,
-    "blobs.task-holder": 15,
-    "board.absent": 15,
-    "board.signed": 15,
-    "board.ask-statement": 15,
-    "board.proposal": 15,
-    "board.proposal-shown": 15,
-    "board.signatures": 15,
-    "protocols.blackboard.messages.Signature": 15,
-    "board.ask-signatures": 15,
-    "board.short-digest": 15,
-    "board.bucket-sums": 15,
-    "board.buckets": 15,
-    "board.digest:retired": 15,
-    "protocols.blackboard.messages.Frontier:retired": 15,
-    "protocols.blackboard.change_feed.Cursor:retired": 15,
-    "protocols.blackboard.log.version_vectors.Retired": 15,
-    "board.ask-retired": 15,
-    "board.retired": 15,
-    "board.floor-raised": 15,
-    "voting.request-4": 15,
-    "tasks.approval-wanted": 15,
-    "tasks.approval-told": 15,
-    "chains.note-vote": 15,
-    "tasks.voters-wanted": 15,
-    "tasks.voters-told": 15,
-    "protocols.chains.messages.ChainReading:electors": 15,
-    "tasks.panel-labels": 15,
-    "protocols.tasks.bounds.Account:opinion": 15,
-    "protocols.tasks.records.StepSnapshot:opinion": 15,
-    "protocols.tasks.messages.StepTold:opinion": 15,
-    "protocols.tasks.messages.TaskEnd:opinion": 15,
-    "board.own-marks": 15,
-    "board.staged-update": 15,
-    "protocols.blackboard.values.staged_updates.StagedUpdate": 15,
-    "protocols.blackboard.update_order.Head": 15,
-    "protocols.blackboard.update_order.Mark": 15,
-    "values.typed": 15,
-    "tokens.sends": 15,
-    "tasks.redrive:repeat": 15,
-    "protocols.tasks.messages.WorkflowReport:skipped_step": 15,
-}
+INTRODUCED: dict[str, int] = {}
 """The formats that are newer than `OLDEST_VERSION`, each with the version that introduced it.
 
 A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file

@@ -457,7 +457,7 @@ class Worker:
             self._finish()
 
     def _welcomed(self, welcome: Welcome) -> None:
-        self.peer, self._outbox.peer_knows_types = welcome.name, welcome.typed_values
+        self.peer = welcome.name
         self._may_ask_to_retire = not self.is_embedded
         self.labels = tuple(sorted({*self.labels, *welcome.labels}))
         agents = dict.fromkeys(self._runners.values(), "")

@@ -406,7 +406,7 @@ class AsyncTransport:
         self._heard, self._pinged = time.monotonic(), 0.0
         self.welcome = introduction.welcome
         self._homes.found(address)
-        self._core.connected(introduction.peer, introduction.hint, introduction.knows_types)
+        self._core.connected(introduction.peer, introduction.hint)
 
 
 async def _received(sock: socket.socket) -> bytes:

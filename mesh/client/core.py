@@ -37,7 +37,6 @@ from mesh.definitions.limits import DRAWN_MARK, NUMBER_MARK, SOURCE_BYTES
 from mesh.local import mesh_warnings
 from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of, with_unknown_outcome
 from mesh.local.ipc.codec import ProtocolError, encode_value, pack, withdrawal
-from mesh.local.ipc.plain_messages import plain_message
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import (
     NIL,
@@ -409,7 +408,6 @@ class ClientCore:
         self.is_alone = True
         """There is no other connection for what is crowded out."""
         self._outgoing: list[bytes] = []
-        self._peer_knows_types = True
         self._is_connected = True
         self._homes: list[str] = []
         """The peers that it was connected to, as far as they may have what has not ended."""
@@ -790,7 +788,7 @@ class ClientCore:
         self._turned_away = None
         self.rejection = None
 
-    def connected(self, peer: str = "", hint: str = "", knows_types: bool = True) -> None:
+    def connected(self, peer: str = "", hint: str = "") -> None:
         """Submits all unfinished tasks and requests again on a new connection.
 
         `peer` is the id of whoever is at its other end. The other arguments are from its welcome.
@@ -798,7 +796,7 @@ class ClientCore:
         self.disconnected()
         self._is_connected = True
         self._refusals = 0
-        self._peer, self._hint, self._peer_knows_types = peer, hint, knows_types
+        self._peer, self._hint = peer, hint
         # An end that was interrupted while it was taken has left its task here.
         self._live = {number: e for number, e in self._live.items() if e.outcome is None}
         for entry in self._live.values():
@@ -1235,7 +1233,7 @@ class ClientCore:
     def _send_question(self, question: Question) -> None:
         request = next(self._requests)
         try:
-            data = self._pack(msgspec.structs.replace(question.message, request=request))
+            data = pack(msgspec.structs.replace(question.message, request=request))
         except ProtocolError as error:
             raise Refused("TooLarge", str(error)) from None
         question.request = request
@@ -1249,10 +1247,7 @@ class ClientCore:
         self._send_question(_Stop(Cancel(request=0, task=task, reason=reason, gives_up=True)))
 
     def _send(self, message: LocalMessage) -> None:
-        self._outgoing.append(self._pack(message))
-
-    def _pack(self, message: LocalMessage) -> bytes:
-        return pack(message if self._peer_knows_types else plain_message(message))
+        self._outgoing.append(pack(message))
 
 
 def _described(unwanted: _Stop | ClientTask) -> str:

@@ -323,11 +323,6 @@ class Introduction:
         """What the peer wants drawn keys to end with; "" where it did not say."""
         return "" if self.welcome is None else self.welcome.hint
 
-    @property
-    def knows_types(self) -> bool:
-        """Whether the peer may be sent typed values."""
-        return self.welcome is not None and self.welcome.typed_values
-
     def take(self, data: bytes) -> None:
         """Takes what the peer says; nothing where it has closed the connection.
 

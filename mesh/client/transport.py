@@ -489,8 +489,7 @@ class Transport:
                 self._heard, self._pinged = time.monotonic(), 0.0
                 self._welcome = introduction.welcome
                 self._homes.found(address)
-                told = introduction.peer, introduction.hint, introduction.knows_types
-                self._change(partial(self._core.connected, *told))
+                self._change(partial(self._core.connected, introduction.peer, introduction.hint))
                 self._change(self._send)
         except BaseException:
             if self._sock is not sock and self._unfinished is None:

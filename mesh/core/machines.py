@@ -103,14 +103,14 @@ def make_machines(
     gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust, heard_at)
     partitions = Partitions(
         keyring, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas,
-        gossip.overlay, version,
+        gossip.overlay,
     )  # fmt: skip
     partitions.await_clocks()
     rows, standby = partitions.rows, partitions.standby_has
     board = Blackboard(
         keyring, credential, settings.board, four, trust, compile_schema, board_store,
         settings.disk_epoch, gossip.is_unaware, partitions.is_sole_voter, lags, gossip.is_direct,
-        partitions.is_leader, gossip.credential_of, gossip.overlay, version,
+        partitions.is_leader, gossip.credential_of, gossip.overlay,
         gossip.is_outbound_only,
     )  # fmt: skip
     clock = MajorityClock(
@@ -141,7 +141,7 @@ def make_machines(
             gossip.may_hold_replicas,
         ),
         board,
-        Ballots(keyring, root, boot, gossip.overlay, version),
+        Ballots(keyring, root, boot, gossip.overlay),
         Log(keyring, credential, root, boot, log_clock),
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, partitions.majority, lags),

@@ -14,9 +14,6 @@ from hashlib import blake2b
 AGENT, BIDS = "mesh.agent:", "mesh.bids"
 DECLINED, AGENT_AWAY, TOO_FEW_AGENTS = "Declined", "AgentAway", "TooFewAgents"
 """The kinds of errors: the agent has made no acceptable bid, stays away, or has no company."""
-NOT_FINALISED = (
-    "ctx.consult_all needs mesh version 15: upgrade every peer, and run `mesh upgrade finalize`"
-)
 _NAME_LIMIT = 53
 """The most characters of a name that fit into a label."""
 

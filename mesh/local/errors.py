@@ -60,7 +60,7 @@ AFTER_REVOCATION = (
 )
 NOT_RUNNING, SILENT = "not running", "no answer"
 TOO_OLD = (
-    "the peer runs release 0.6 or older, and this program needs 0.7 or newer. Stop the peers with "
+    "the peer runs release 0.7 or older, and this program needs 0.8 or newer. Stop the peers with "
     "`mesh down`, run `mesh migrate` on each host, and start them from this release"
 )
 

@@ -23,8 +23,7 @@ LATER_FIELDS = ("locks", "votes", "parts", "sends")
 OWN_QUESTIONS = "mesh.own-questions"
 """The role that represents the right `Grant.answers`. Stored tokens contain this name."""
 OWN_STEPS = "mesh.own-steps"
-"""The role that represents the right `Grant.steps`. Because it is a role and not a new field, the
-token stays valid at peers of the last release."""
+"""The role that represents the right `Grant.steps`. Stored tokens contain this name."""
 RIGHT_ROLES = (OWN_QUESTIONS, OWN_STEPS)
 NAME_THE_SKILLS = (
     "a token that is not read-only must name the skills that it may call, with '*' for all and '' "

@@ -22,9 +22,9 @@ from mesh.local.grants import Grant
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
-HISTORY_VERSION = 15
+HISTORY_VERSION = 16
 """The newest mesh version whose histories the workers of this release can replay."""
-OLDEST_RELEASE = (0, 7)
+OLDEST_RELEASE = (0, 8)
 """The oldest release whose peers the clients and workers of this one can use."""
 INCOMPLETE = "Incomplete"
 """The `error_kind` of a task that is done, but lacks parts of its result."""
@@ -66,8 +66,9 @@ class Hello(LocalMessage, frozen=True, tag="hello"):
 class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """The peer's answer to `Hello`.
 
-    A peer always sets `terms`, `retires`, `quotes`, `resizes` and `limits`, as the reference of
-    this protocol promises. It gives a grant in three fields, where every release looks for it.
+    A peer always sets `terms`, `retires`, `quotes`, `resizes`, `limits` and `typed_values`, as
+    the reference of this protocol promises. It gives a grant in three fields, where every release
+    looks for it.
     """
 
     peer: str
@@ -100,8 +101,7 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     rights: dict[str, tuple[str, ...]] = {}
     """The grant's `LATER_FIELDS`."""
     typed_values: bool = False
-    """Whether the peer accepts typed values. It converts them to plain ones itself until the mesh
-    version allows them."""
+    """Whether the peer accepts typed values."""
 
     @property
     def is_too_old(self) -> bool:

@@ -152,7 +152,7 @@ def wire_services(host: ServiceHost) -> Services:
             waits.sleep, host.spawn,
         )
     )  # fmt: skip
-    token_admin = TokenAdmin(tokens, host.signer, views.name_of(core.peer), core.version)
+    token_admin = TokenAdmin(tokens, host.signer, views.name_of(core.peer))
     joins = JoinService(core, leaders, host.spawn)
     queues = QueueService(core, driver, leaders, waits)
     answers: dict[str, Answerer] = {

@@ -97,8 +97,7 @@ from protocols.blackboard.sync.retired_lists import (
 from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.sync.short_digests import ShortDigests
-from protocols.blackboard.sync.statement_exchange import StatementExchange
-from protocols.blackboard.sync.statements import Statements
+from protocols.blackboard.sync.statements import Statements, decode_statement
 from protocols.blackboard.sync.vector_tree import bucket_of
 from protocols.blackboard.update_view import UpdateView
 from protocols.blackboard.values.attempts import REMOVING
@@ -136,7 +135,6 @@ from protocols.signals import (
     NeighboursChanged,
 )
 from protocols.trust import Trust
-from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 
 class Blackboard:
@@ -159,7 +157,6 @@ class Blackboard:
         is_leader: Callable[[], bool] = lambda: False,
         credential_of: Callable[[bytes], bytes | None] = lambda _: None,
         overlay: Overlay | None = None,
-        version: ActiveVersion | None = None,
         is_outbound_only: Callable[[], bool] = lambda: False,
     ) -> None:
         """Build the parts of the blackboard for the peer with this keyring and credential chain.
@@ -169,7 +166,7 @@ class Blackboard:
         changes whenever the journal may have lost writes, or is 0 if that is unknown. `is_unaware`
         and `is_direct` come from `Gossip`, and `is_sole_voter` and `is_leader` from
         `Partitions`. `credential_of` gives the credential in a member's record. Without an
-        `overlay` all members are neighbours, and without a `version` the newest one is active.
+        `overlay` all members are neighbours.
         """
         lags = Lags() if lags is None else lags
         self._me = keyring.peer
@@ -178,11 +175,10 @@ class Blackboard:
         self._members = members = dict[bytes, None]()
         """The live members, in the order in which they came up. The parts share this dict."""
         self._overlay = overlay = Everybody(members) if overlay is None else overlay
-        version = ActiveVersion(NEWEST_VERSION) if version is None else version
         self._clock = clock = SharedClock(members, overlay)
         self._writers = writers = Writers(keyring, credential, trust, members, outbox)
         self.replica = Replica(Rights(writers.roles_of))
-        self._store = store = Store(self.replica, version, parameters.retire_above)
+        self._store = store = Store(self.replica, parameters.retire_above)
         self._policies = policies = Policies(self.replica, compile_schema, writers.own_roles)
         self._write_behind = WriteBehind(store, policies, disk, parameters)
         self.quota = quota = Quota(parameters, self.replica, self._write_behind)
@@ -191,23 +187,18 @@ class Blackboard:
             parameters, rng, store, remote_writes, writers, clock, members, outbox, lags,
             is_direct, overlay,
         )  # fmt: skip
-        self._roster = roster = Roster(
-            self._me, parameters, writers, trust, members, version, outbox
-        )
-        self._exchange = exchange = StatementExchange(
-            keyring, store, roster, members, version, outbox
-        )
+        self._roster = roster = Roster(self._me, parameters, writers, trust, members, outbox)
         self._lists = lists = RetiredLists(
-            parameters, rng, store.retirement, members, overlay, version, outbox
+            parameters, rng, store.retirement, members, overlay, outbox
         )
         self._proposals = Proposals(
             keyring, parameters, rng, store, clock, lists, members, roster.met, overlay, outbox
         )
         self._statements = Statements(
-            keyring, parameters, rng, store, roster, members, overlay, outbox, exchange.of_members
+            keyring, parameters, rng, store, roster, members, overlay, outbox
         )
         self._collector = collector = GarbageCollector(
-            parameters, store, roster, self._proposals, exchange, clock, members, outbox
+            parameters, store, roster, self._proposals, clock, members, outbox
         )
         self._repair = Repair(
             self._me, parameters, rng, store, remote_writes, anti_entropy, collector,
@@ -230,11 +221,11 @@ class Blackboard:
         self.replica.salt = int.from_bytes(place) >> 2
         self._feed = ChangeFeed(store, place)
         self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up, self.freshness)
-        self.updates = UpdateView(self.replica, self.key_versions, clock, roster, version)
-        self._restart = RestartCheck(parameters, members, overlay, version, outbox, disk_epoch != 0)
+        self.updates = UpdateView(self.replica, self.key_versions, clock, roster)
+        self._restart = RestartCheck(parameters, members, overlay, outbox, disk_epoch != 0)
         self._local_writes = LocalWrites(
             keyring, parameters, rng, store, quota, policies, members, outbox, disk_epoch,
-            self.key_versions.must_yield, self.pushes, self._restart, version,
+            self.key_versions.must_yield, self.pushes, self._restart,
         )  # fmt: skip
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
@@ -334,7 +325,6 @@ class Blackboard:
             case MemberForgotten():
                 self.freshness.member_forgotten(command.peer, command.may_return)
                 self._roster.forget_revoked()
-                self._exchange.forget_departed()
                 self._statements.forget(command.peer)
                 if command.peer not in self._roster.met:
                     self._proposals.forget(command.peer)
@@ -351,7 +341,6 @@ class Blackboard:
         self._members[peer] = None
         self._roster.member_up(peer, now)
         self._proposals.member_up()
-        self._exchange.member_up(peer, now)
         self._local_writes.member_up(peer)
 
     def _greet(self, added: tuple[bytes, ...], now: Now) -> None:
@@ -373,8 +362,7 @@ class Blackboard:
         self._anti_entropy.member_down(peer)
         self._lists.member_down(peer)
         if has_left:
-            self._roster.member_left(peer, self._exchange.vector_of(peer), now)
-            self._exchange.forget_departed()
+            self._roster.member_left(peer, now)
         else:
             self._roster.member_down(peer, now)
         self._repair.member_down(peer)
@@ -494,10 +482,7 @@ class Blackboard:
         self._anti_entropy.take_digest(link, digest, now, may_ask)
 
     def _take_statement(self, link: bytes, shown: FrontierShown, now: Now) -> None:
-        if self._exchange.is_in_use:
-            if self._exchange.take(link, shown, now):
-                self._anti_entropy.compare_again(link, now)
-        elif (said := self._statements.read(link, shown)) is not None:
+        if (said := self._statements.read(link, shown)) is not None:
             then = partial(self._count_statement, said)
             self._lists.complete(link, STATEMENT, said.retired, then, now)
 
@@ -752,7 +737,6 @@ class Blackboard:
         for fork in self._remote_writes.forks.values():
             yield records.ForkKept(fork.one, fork.other)
         yield from self._roster.snapshot()
-        yield from self._exchange.snapshot()
 
     def export(self, snapshot: RowStore | None = None) -> Iterator[msgspec.Struct]:
         """Return records that rebuild the whole blackboard as it is now, for a backup.
@@ -785,7 +769,9 @@ class Blackboard:
                     case records.ForkKept():
                         self._remote_writes.restore_fork(record)
                     case records.FrontierHeard():
-                        self._exchange.restore(record)
+                        # Its time is the only record of when its author was last heard from.
+                        if (author := decode_statement(record.body).author) != self._me:
+                            self._roster.restore(records.MemberAbsent(author, record.wall_ms))
                     case (
                         records.MemberMet()
                         | records.MemberAbsent()
@@ -795,7 +781,6 @@ class Blackboard:
                         self._roster.restore(record)
             except Malformed as error:
                 self.unread.append((record, f"on the blackboard: {error}"))
-        self._exchange.forget_departed()
         self._replay(journal)
         self._store.restored()
         self._roster.restored(self._write_behind.written_ms)
@@ -836,7 +821,6 @@ class Blackboard:
         self._roster.check()
         self._proposals.check()
         self._lists.check()
-        self._exchange.check()
         self._repair.check()
         self._local_writes.check()
         self._short_digests.tree.check()

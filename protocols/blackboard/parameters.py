@@ -24,8 +24,6 @@ FORKS_LIMIT = 256
 """The most forked writers whose evidence is kept."""
 GENERATIONS_LIMIT = 8192
 """The most generations of one writer. Ops of further generations are not accepted."""
-UNRETIRED_GENERATIONS_LIMIT = 1024
-"""The same limit in mesh version 14, which retires no chains."""
 KEPT_CHAINS_LIMIT = 65_536
 """The most chains of all writers, including the retired ones."""
 RETIRE_ABOVE = 256

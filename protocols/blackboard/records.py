@@ -100,7 +100,7 @@ class OpsDropped(msgspec.Struct, frozen=True, array_like=True, tag="board.droppe
 
 
 class FrontierHeard(msgspec.Struct, frozen=True, array_like=True, tag="board.frontier"):
-    """Records the newest signed `Frontier` of a member, or of this peer, until mesh version 14."""
+    """The newest signed `Frontier` of a peer. Only journals from before mesh version 15 have it."""
 
     body: bytes
     signature: bytes
@@ -133,7 +133,11 @@ class FrontierForgotten(msgspec.Struct, frozen=True, array_like=True, tag="board
 
 
 class MemberStopped(msgspec.Struct, frozen=True, array_like=True, tag="board.stopped"):
-    """Records when a member shut down cleanly. Tombstones beyond its vector are kept for it."""
+    """Records when a member shut down cleanly. The tombstones that it may lack are kept for it.
+
+    Only a record from before mesh version 15 has a `vector`. Otherwise the proposals that the
+    member has signed show what it has.
+    """
 
     peer: bytes
     vector: tuple[Reach, ...]

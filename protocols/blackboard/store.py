@@ -54,7 +54,6 @@ from protocols.blackboard.storage.tables import CHAINS, ENDS, HELD, LEAVES, SET_
 from protocols.blackboard.values.key_state import name_for
 from protocols.blackboard.values.replica import Replica, Totals, is_coordination
 from protocols.errors import Malformed
-from protocols.versions import OLDEST_VERSION, ActiveVersion
 from protocols.wire import encode
 
 DotKey = tuple[bytes, int, int]
@@ -87,16 +86,10 @@ class Summary(msgspec.Struct, array_like=True):
 class Store:
     """Applies ops in causal order, and keeps the replica consistent with their signed segments."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        version: ActiveVersion | None = None,
-        retire_above: int = RETIRE_ABOVE,
-    ) -> None:
-        """Without a `version`, it stores only what every mesh version can read."""
+    def __init__(self, replica: Replica, retire_above: int = RETIRE_ABOVE) -> None:
         self.replica = replica
         self._rows = replica.rows
-        self.chains = Chains(replica.rows, version or ActiveVersion(OLDEST_VERSION))
+        self.chains = Chains(replica.rows)
         self.held = HeldOps()
         self.gaps = Gaps(self.chains)
         self._sum = 0

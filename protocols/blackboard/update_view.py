@@ -10,32 +10,19 @@ from protocols.blackboard.values import staged_updates
 from protocols.blackboard.values.replica import Replica
 from protocols.blackboard.values.staged_updates import Place, StagedUpdate
 from protocols.board_view import Extent
-from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.versions import ActiveVersion
 
 
 class UpdateView:
     """Reads staged updates and their receipts. Times are given by this peer's own clock."""
 
     def __init__(
-        self, replica: Replica, versions: KeyVersions, clock: SharedClock, roster: Roster,
-        version: ActiveVersion,
-    ) -> None:  # fmt: skip
+        self, replica: Replica, versions: KeyVersions, clock: SharedClock, roster: Roster
+    ) -> None:
         self._roster = roster
         self._replica = replica
         self._versions = versions
         self._clock = clock
-        self._version = version
-
-    def require_version(self) -> None:
-        """Raise `Refused` while the mesh version has no updates."""
-        if not self._version.allows(staged_updates.FORMAT):
-            raise Refused(
-                "OlderPeer",
-                "board.update needs mesh version 15: upgrade all peers, and run "
-                "`mesh upgrade finalize`",
-            )
 
     def to_publish(self, place: Place, key: str, wall_ms: int) -> StagedUpdate | None:
         """Return the update of `key` that waits at a place, or None if it has gone.

@@ -32,7 +32,6 @@ NOTICES_LIMIT = 1024
 """How many missed entries and failed children one partition lists, and how many incomplete runs."""
 ELECTORS_KEPT = 64
 """How many electors a chain remembers, which is enough for two whole rolls."""
-NOTE_VOTE = "chains.note-vote"
 RUNNING: Final = "running"
 DONE: Final = "done"
 FAILED: Final = "failed"
@@ -212,7 +211,7 @@ class AddWrites(msgspec.Struct, frozen=True, array_like=True, tag="chains.writes
     keys: Annotated[tuple[TargetName, ...], msgspec.Meta(max_length=POSTED_LIMIT)] = ()
 
 
-class NoteVote(msgspec.Struct, frozen=True, array_like=True, tag=NOTE_VOTE):
+class NoteVote(msgspec.Struct, frozen=True, array_like=True, tag="chains.note-vote"):
     """Tells a chain's home, before one of its votes opens, which peers may run the voters."""
 
     chain: Digest

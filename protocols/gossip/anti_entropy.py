@@ -13,7 +13,6 @@ from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
 from protocols.gossip.messages import (
-    NEWS,
     AskRecords,
     Digest,
     DrainedPeers,
@@ -30,7 +29,7 @@ from protocols.gossip.parameters import (
 )
 from protocols.machine import Instant
 from protocols.outbox import Outbox
-from protocols.versions import ActiveVersion
+from protocols.versions import JOINING
 from protocols.wire import Signed, encode
 
 JITTER_PERCENT = 20
@@ -290,7 +289,7 @@ class AntiEntropy:
         member = self._roster.present(link)
         if member is None or not self._roster.rings.forwards:
             return False
-        return ActiveVersion(member.record.software.written).allows(NEWS)
+        return member.record.software.active > JOINING
 
     def _reconcile_own_version(
         self, link: bytes, version: MemberVersion | None, now: Instant

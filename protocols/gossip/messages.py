@@ -69,7 +69,7 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     held: HeldKeys | None = None
     """The other secret keys in the peer's folder, or None if the peer does not report them."""
     retention_ms: CountField = 0
-    """For how long the peer keeps ended runs, or 0 if its release does not report that."""
+    """For how long the peer keeps ended runs, or 0 in a stored record that lacks it."""
 
 
 class NewCredential(Message, frozen=True, array_like=True, tag="gossip.credential"):
@@ -165,10 +165,7 @@ class Digest(Message, frozen=True, array_like=True, tag="gossip.digest"):
     """A checksum of the drained peers that the sender remembers; 0 if there are none."""
 
 
-NEWS = "gossip.news"
-
-
-class News(Message, frozen=True, array_like=True, tag=NEWS):
+class News(Message, frozen=True, array_like=True, tag="gossip.news"):
     """The ids of member records that the sender has just learned; see `fetching.py`."""
 
     members: Annotated[tuple[MemberVersion, ...], msgspec.Meta(max_length=DIGEST_LIMIT)]

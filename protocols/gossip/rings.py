@@ -9,8 +9,7 @@ neighbours. A place is the hash of the issuer's signature on the member's creden
 newcomer cannot predict from its key. An outbound-only member is on no ring while one of its relays
 is. It is a leaf, whose only neighbours are those relays.
 
-While the rings could hold all members as neighbours, or the mesh's version cannot forward, every
-member is a neighbour.
+While the rings could hold all members as neighbours, every member is a neighbour.
 
 Invariants:
     gossip-rings-hold-the-live: each live member is a leaf, or has one place on every ring.
@@ -25,10 +24,10 @@ from functools import lru_cache
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
 from protocols.gossip.local_health import LocalHealth
-from protocols.gossip.messages import NEWS, MemberRecord
+from protocols.gossip.messages import MemberRecord
 from protocols.gossip.parameters import MEMBERS_LIMIT
 from protocols.machine import SECOND_NS
-from protocols.versions import JOINING, ActiveVersion
+from protocols.versions import JOINING
 
 PLACE_BYTES = 8
 
@@ -65,7 +64,7 @@ class Rings:
         self._outbound_only: dict[bytes, MemberRecord] = {}
         self._leaves: dict[bytes, tuple[bytes, ...]] = {}
         """The relays of each leaf that are on the rings."""
-        self._may_forward = self._is_joining = False
+        self._is_joining = True
         self._neighbours: tuple[bytes, ...] | None = None
         self._branches: tuple[bytes, ...] | None = None
         self.stranger: bytes | None = None
@@ -75,18 +74,13 @@ class Rings:
 
     @property
     def is_sparse(self) -> bool:
-        """Whether only some members are neighbours.
-
-        That is so for a newcomer that has yet to learn the mesh's version too, or it would greet
-        every member in that moment.
-        """
-        is_large = len(self._places) + len(self._leaves) > 2 * len(self._rings) + 1
-        return is_large and (self._may_forward or self._is_joining)
+        """Whether only some members are neighbours."""
+        return len(self._places) + len(self._leaves) > 2 * len(self._rings) + 1
 
     @property
     def forwards(self) -> bool:
-        """See `Overlay`."""
-        return self._may_forward and self.is_sparse
+        """See `Overlay`. A newcomer forwards nothing until it has learned the mesh's version."""
+        return self.is_sparse and not self._is_joining
 
     @property
     def patience_ns(self) -> int:
@@ -148,7 +142,6 @@ class Rings:
         """Take the newest record of a live member, or of this peer."""
         peer = record.peer
         if peer == self._me:
-            self._may_forward = ActiveVersion(record.software.written).allows(NEWS)
             self._is_joining = record.software.active == JOINING
         if record.relays:
             self._outbound_only[peer] = record

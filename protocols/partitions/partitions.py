@@ -80,8 +80,7 @@ from protocols.signals import (
     TasksKept,
     TroubleNoted,
 )
-from protocols.versions import NEWEST_VERSION, ActiveVersion
-from protocols.wire import encode, tag_of
+from protocols.wire import encode
 
 EVACUATION_ELECTIONS = 3
 """A leader forgets an evacuation that has not been repeated for this many election timeouts."""
@@ -112,12 +111,10 @@ class Partitions:
         revoked: Container[bytes] = (),
         rights: Rights = all_have_right,
         overlay: Overlay = NO_FORWARDING,
-        version: ActiveVersion | None = None,
     ) -> None:
         """Take the peer's key, its store, and views of who is revoked and who may hold replicas."""
         self._me = me = keyring.peer
         self._overlay = overlay
-        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._parameters = parameters
         self._members = Members(revoked, rights, overlay)
         self._context = ReplicaContext.of(me, parameters, store, rng, self._members)
@@ -793,8 +790,7 @@ class Partitions:
             for peer in peers_of(shared)
             if (since := self._members.down_since(peer)) != NEVER
         ]
-        is_allowed = self._version.allows(tag_of(messages.Absences))
-        if absent and is_allowed and not self.lacks_right(self._me):
+        if absent and not self.lacks_right(self._me):
             self._outbox.send(leader, messages.Absences(tuple(absent)))
 
     def _on_absences(self, link: bytes, absences: messages.Absences, now: Instant) -> None:

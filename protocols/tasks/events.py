@@ -466,7 +466,7 @@ class TaskView(msgspec.Struct, frozen=True):
     feedback: tuple[Score, ...] = ()
     worth: Worth | None = None
     mesh_version: int = 0
-    """The version whose rules it follows. A leader of version 14 leaves it out."""
+    """The version whose rules it follows."""
     by_agent: tuple[Contribution, ...] = ()
     voted: Amounts = NOTHING
     """The part of its spending that voters and posted chains have caused."""

@@ -178,7 +178,7 @@ class TaskLeader:
         )  # fmt: skip
         adoption = Adoption(context, gate, timers)
         self.losses = losses = Losses(
-            context, pools, exclusion, gate, outcomes, self.attempts, adoption, may_submit
+            context, pools, exclusion, gate, outcomes, self.attempts, adoption
         )
         self.absent = absent = AbsentHosts(context, boot)
         last_attempts = LastAttempts(context, breakers, gate, self.attempts, outcomes, absent)

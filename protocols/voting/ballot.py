@@ -834,9 +834,9 @@ class PassingOn:
 
 
 def question_of(
-    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, is_fourth: bool = True
+    command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring
 ) -> tuple[Question, Request]:
-    """Build and sign a ballot's question, with the fourth version of the request or the third.
+    """Build and sign a ballot's question.
 
     Raises:
         Refused: TooLarge, or InvalidBallot.
@@ -855,20 +855,15 @@ def question_of(
             "store it as a blob, and pass the reference",
         )
     panel = command.voters if command.voters < count else 0
-    if command.on and not is_fourth:
-        text = "a vote on one field needs mesh version 15: run `mesh upgrade finalize`"
-        raise Refused("InvalidBallot", text)
-    folding = normalising.newest(command.folding, keeps_ids=is_fourth and not command.options)
+    folding = normalising.newest(command.folding, keeps_ids=not command.options)
     try:
         options = tuple(normalising.normalised(o, folding) for o in command.options)
-        request = Request3(
+        request = Request4(
             roll.epoch, keyring.peer, number, command.skill, command.version,
             requests.question_hash(command.question), command.rule, folding,
             requests.options_hash(options), panel, command.close_ms, command.deadline_ms,
-            command.grace_ms, command.extension_ms, command.is_independent,
+            command.grace_ms, command.extension_ms, command.is_independent, command.on,
         )  # fmt: skip
-        if is_fourth:
-            request = Request4(**msgspec.structs.asdict(request), on=command.on)
         fault = requests.fault_of(request) or requests.options_fault(request, options)
         # The options were checked in their plain form, and are signed as the caller spelled them.
         options = tuple(

@@ -51,7 +51,6 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.neighbours import NO_FORWARDING, Overlay, stretched
 from protocols.outbox import Outbox
 from protocols.signals import MemberDown, MemberForgotten, MemberUp, NeighboursChanged
-from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.voting import commands, events, messages
 from protocols.voting.answers import Answered, AnswerSet, is_signed
 from protocols.voting.ballot import (
@@ -80,7 +79,7 @@ from protocols.voting.records import (
     ReadmissionRecord,
     VoteRecord,
 )
-from protocols.voting.requests import FOURTH_REQUEST, Request, ballot_id, decode_request
+from protocols.voting.requests import Request, ballot_id, decode_request
 from protocols.voting.simplex import Leaders
 from protocols.voting.votes import is_vote
 
@@ -113,7 +112,6 @@ class Ballots:
         mesh: bytes,
         boot: int,
         overlay: Overlay = NO_FORWARDING,
-        version: ActiveVersion | None = None,
     ) -> None:
         """Create the machine, with no electorate yet.
 
@@ -122,9 +120,7 @@ class Ballots:
             mesh: the mesh's id, its root's public key.
             boot: how often this peer has started; makes its requests' numbers grow.
             overlay: the neighbours through which rolls and evidence spread.
-            version: the mesh version, by default the newest.
         """
-        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._overlay = overlay
         self._stranger_at: Instant | None = None
         self._keyring = keyring
@@ -406,10 +402,7 @@ class Ballots:
                 "NoElectorate", "this peer knows no electors (voting peers) yet: try again"
             )
         refuse_without_quorum(self._roll, self._is_down)
-        asked, request = question_of(
-            command, self._roll, self._number + 1, self._keyring,
-            self._version.allows(FOURTH_REQUEST),
-        )  # fmt: skip
+        asked, request = question_of(command, self._roll, self._number + 1, self._keyring)
         if not self._has_room(self._me) or self._is_too_slow_for_more():
             raise Refused(
                 "Busy",

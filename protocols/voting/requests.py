@@ -5,9 +5,9 @@ skill's input and the options travel beside it, and it holds their hashes. Every
 ballot covers the ballot's id, so none can be replayed in another ballot.
 
 Peers open ballots with the fourth version of the request, whose answers name their sources and
-their agents, or with the third until mesh version 15. The others are in stored certificates and
-open ballots, and keep their own rules. Ballots of the first version need n - f answers, count
-invalid and unfinished answers as abstentions, and neither queue nor close early.
+their agents. The others are in stored certificates and open ballots, and keep their own rules.
+Ballots of the first version need n - f answers, count invalid and unfinished answers as
+abstentions, and neither queue nor close early.
 
 The later versions have these reasons:
 
@@ -53,7 +53,6 @@ QUESTION_LIMIT = 48 * 1024
 """The most bytes in the input of the voters' skill."""
 OPTIONS_LIMIT = 32
 CLOSE_MOST_MS = 24 * 3600 * 1000
-FOURTH_REQUEST = "voting.request-4"
 REQUEST_DOMAIN = "voting.request"
 """The signature domain under which an opener signs its requests."""
 
@@ -118,7 +117,7 @@ class Request3(Request2, frozen=True, array_like=True, tag="voting.request-3"):
     is_independent: bool
 
 
-class Request4(Request3, frozen=True, array_like=True, tag=FOURTH_REQUEST):
+class Request4(Request3, frozen=True, array_like=True, tag="voting.request-4"):
     """The fourth version of a request, whose voters also sign the agents that have answered.
 
     Attributes:
@@ -185,7 +184,7 @@ def fault_of(request: Request) -> str | None:
     elif request.folding not in FOLDINGS:
         return f"answers are compared as exact or text, not {request.folding!r}"
     if request.folding == TEXT_WITH_IDS and not isinstance(request, Request4):
-        return f"comparing as {TEXT_WITH_IDS} needs mesh version 15: run `mesh upgrade finalize`"
+        return f"comparing as {TEXT_WITH_IDS} needs the fourth version of the request"
     if len(request.options) not in (0, 32):
         return "the hash of the options has the wrong length"
     if request.deadline_ms < request.close_ms:

@@ -32,7 +32,6 @@ from mesh.definitions.typed_values import decode_plain
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Log, Park, Part, Progress, Recall, Submit
 from mesh.local.values.kept_types import KEEPS_TYPES
 from mesh.runtime.local_server.connection import InsideLink
-from mesh.runtime.typed_gate import admitted
 from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, stop_status
 from mesh.runtime.workers.quote_jobs import answer_in, quote_job
 from protocols.auction.commands import SetPrice
@@ -584,7 +583,7 @@ class HandlerExecutor:
         end = msgspec.structs.replace(end, elapsed_us=round(elapsed * 1_000_000))
         running = RunningJob(job.number, job.run)
         running.agent = fitted(job.agent.name)
-        outcome = outcome_of(running, admitted(self.server.version, self._metered(job, end)))
+        outcome = outcome_of(running, self._metered(job, end))
 
         def told() -> None:
             if self.agents.probe is not None:

@@ -27,7 +27,6 @@ from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.sessions import AttemptOf
 from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.views.core_views import Views
-from mesh.runtime.typed_gate import admitted
 from protocols.chains.messages import AwaitChain
 from protocols.identity import text_id
 from protocols.tasks.commands import CancelTasks, RedriveTasks, SubmitTasks
@@ -118,7 +117,6 @@ class SimulatedLocalServer:
         """Creates the server of a running peer. `after` sets timers that end with that peer."""
         assert peer.core is not None, "it belongs to a peer that runs"
         self._rng = rng
-        self.version = peer.core.version
         self._driver = Driver(world, peer)
         self._views = Views(peer.core, peer.name, peer.door, 0)
         self.questions = VirtualServices(
@@ -161,7 +159,7 @@ class SimulatedLocalServer:
 
     def receive(self, link: Link, message: LocalMessage) -> None:
         """Handles a message from a client or a handler."""
-        match message := admitted(self.version, message):
+        match message:
             case Submit():
                 self._tasks.submit(link, message)
             case Cancel():

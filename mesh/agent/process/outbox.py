@@ -16,7 +16,6 @@ from collections.abc import Callable
 
 from mesh.agent.process.part_batches import PartBatches
 from mesh.local.ipc.codec import ProtocolError, pack
-from mesh.local.ipc.plain_messages import plain_message
 from mesh.local.messages import Ended, JobEnd, Keep, LocalMessage, Log, Part, Progress
 
 ENDS_LIMIT = 128
@@ -32,14 +31,9 @@ CHATTER_LIMIT = 4 * 1024 * 1024
 
 
 class Sender:
-    """Outgoing messages of a worker, callable from any thread.
-
-    Attributes:
-        peer_knows_types: Whether its peer may be sent typed values, as its welcome says.
-    """
+    """Outgoing messages of a worker, callable from any thread."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.peer_knows_types = False
         self._sock = sock
         sock.setblocking(False)  # macOS ignores MSG_DONTWAIT when it sends.
         self._writable = select.poll()
@@ -65,7 +59,7 @@ class Sender:
 
     def send(self, message: LocalMessage) -> None:
         """Send a message now, or with its batch if it is a part of a stream."""
-        data = self._pack(message)
+        data = pack(message)
         with self._lock:
             if type(message) is Part:
                 if self._parts.due_s is None:
@@ -77,7 +71,7 @@ class Sender:
 
     def hold(self, message: LocalMessage) -> None:
         """Send a message with the next one or with `flush`, or else within `HELD_SECONDS`."""
-        data = self._pack(message)
+        data = pack(message)
         with self._lock:
             self._held += self._parts_before(message) + data
             self._has_held, is_watched = True, self._is_watching
@@ -110,9 +104,6 @@ class Sender:
         while self._backlog and time.monotonic() < until:
             time.sleep(LINGER_SECONDS)
 
-    def _pack(self, message: LocalMessage) -> bytes:
-        return pack(message if self.peer_knows_types else plain_message(message))
-
     def _parts_before(self, message: LocalMessage) -> bytes:
         return self._parts.take(message.task) if type(message) is Keep else b""
 
@@ -123,11 +114,11 @@ class Sender:
         if self._parts.due_s is not None:
             self._held += self._parts.take_all()  # An end does not name its task.
         try:
-            self._send(self._pack(Ended(ends=ends)))
+            self._send(pack(Ended(ends=ends)))
         except ProtocolError:
             # Together over the limit of a message; none is by itself.
             for end in ends:
-                self._send(self._pack(Ended(ends=[end])))
+                self._send(pack(Ended(ends=[end])))
 
     def _send(self, data: bytes) -> None:
         """Hands bytes to the socket, or to the writer thread. The lock is held."""

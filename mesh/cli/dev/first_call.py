@@ -5,13 +5,11 @@ import math
 import shlex
 import time
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from mesh.client import Client
-from mesh.local.errors import Refused
 from mesh.local.grants import ANY
 from mesh.local.values.sensitive import is_internal
 from mesh.storage.files import write_atomically
@@ -30,16 +28,10 @@ def token_for(client: Client, folder: Path) -> str:
             is_good = row["state"] == "active" and row.get("sends")
             if is_good and row["expiry"] > time.time() + RENEW_S:
                 return token
-    create = partial(
-        client.tokens.create, "dev", skills=ANY, topics=ANY, actors=f"{ANY}:{ANY}", answers=True,
+    made = client.tokens.create(
+        "dev", skills=ANY, topics=ANY, actors=f"{ANY}:{ANY}", sends=f"{ANY}:{ANY}", answers=True,
         all_runs=True,
     )  # fmt: skip
-    try:
-        made = create(sends=f"{ANY}:{ANY}")
-    except Refused as refused:
-        if refused.kind != "OlderPeer":
-            raise
-        made = create()  # Until the mesh is finalised, its runs take any message.
     write_atomically(folder / TOKEN_FILE, f"{made.grant.id} {made.token}\n".encode())
     return made.token
 

@@ -7,8 +7,6 @@ from mesh.cli.doctor.finding import Finding
 from mesh.local.wording.peer_names import peer_names
 
 Row = dict[str, Any]
-WAITING = "every peer talks to every other, which overloads a mesh of more than a few dozen peers"
-"""What holds until the newest mesh version is active. The upgrade page says the same."""
 
 
 def look(statuses: list[Row]) -> Iterator[Finding]:
@@ -42,7 +40,7 @@ def _releases(rows: list[Row], pythons: list[str]) -> Finding:
     if any(row["supports"][0] <= row["mesh_version"] < newest[0] for row in rows):
         return Finding(
             "version", "peers", "warning", f"{found}, and the upgrade is not finalised",
-            f"hosts can still go back, but until mesh version {newest[0]} {WAITING}",
+            f"hosts can still go back, but what needs mesh version {newest[0]} stays off",
             "run `mesh upgrade finalize` once you trust the new release",
         )  # fmt: skip
     return Finding("version", "peers", "ok", found)

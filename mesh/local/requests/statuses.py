@@ -43,8 +43,6 @@ class Statuses:
         Raises:
             NoAnswer, QuestionRefused: The peer does not answer, or refuses.
         """
-        if "view" not in status:  # The last release always lists them.
-            return status
         if status["view"] not in self._members:
             status = ask(socket, "status", {"members": "all"}, timeout_s=self._timeout_s)
             self._members[status["view"]] = status["members"]

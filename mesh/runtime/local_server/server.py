@@ -79,11 +79,9 @@ from mesh.runtime.local_server.unix_socket import (
 from mesh.runtime.local_server.voter_commands import VoterCommands
 from mesh.runtime.log import get_logger
 from mesh.runtime.overload import Overload
-from mesh.runtime.typed_gate import admitted
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import TokenLimits
-from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 Answerer = Callable[[Any], Any | Awaitable[Any]]
 """Answers a verb: takes the decoded arguments, gives a plain value. May raise `Refused`."""
@@ -153,7 +151,6 @@ class LocalServer:
         clients: The session that this peer's clients share.
         outgoing_limit: The number of unsent bytes at which a connection is closed.
         overload: Decides whether new tasks are accepted.
-        version: The mesh version, which decides whether values keep their types.
 
     Attributes:
         flusher: Sends the connections' buffered output.
@@ -178,12 +175,10 @@ class LocalServer:
         commands: VoterCommands | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
         overload: Overload | None = None,
-        version: ActiveVersion | None = None,
         is_moving: Callable[[], bool] = lambda: False,
         output_schema: Callable[[str, str], bytes] = lambda skill, version: b"{}",
     ) -> None:
         self._is_moving = is_moving
-        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._overload = overload or Overload()
         self._turns = ClientTurns(self._overload.waited)
         self._driver = driver
@@ -285,7 +280,6 @@ class LocalServer:
 
     def receive_inside(self, link: InsideLink, message: LocalMessage) -> None:
         """Handle a request from a handler that runs in the peer's own process."""
-        message = admitted(self._version, message)
         if isinstance(message, Submit):
             self._tasks.submit(link, message)
         elif isinstance(message, Cancel):
@@ -436,7 +430,7 @@ class LocalServer:
                         break
                     if connection.waits_at_end:
                         connection.asked(getattr(message, "request", 0))
-                    self._receive(connection, admitted(self._version, message))
+                    self._receive(connection, message)
                     may_have_more = time.monotonic() >= ends
             except ProtocolError as error:
                 self._expel(connection, "Malformed", str(error))

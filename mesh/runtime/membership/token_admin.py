@@ -36,7 +36,6 @@ from protocols.tokens import requests
 from protocols.tokens.proofs import Description, read_description, sign_proof, verify_proof
 from protocols.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
 from protocols.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
-from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, NameField, encode
 
 Signer = Callable[[], tuple[Keyring, SignedCredential] | None]
@@ -60,10 +59,7 @@ class _Change(msgspec.Struct, forbid_unknown_fields=True):
 class TokenAdmin:
     """Signs tokens, and passes requests about them to the leaders of their partitions."""
 
-    def __init__(
-        self, tokens: TokenService, signer: Signer, peer_name: str, version: ActiveVersion
-    ) -> None:
-        self._version = version
+    def __init__(self, tokens: TokenService, signer: Signer, peer_name: str) -> None:
         self._peer_name = peer_name
         self._tokens = tokens
         self._host = tokens.host
@@ -115,9 +111,6 @@ class TokenAdmin:
             raise Refused("InvalidInput", str(error)) from None
         if re.match(ID_PATTERN, grant.name) or grant.name.startswith((TOKEN_PREFIX, PREFIX)):
             raise Refused("InvalidInput", "a token's name must not look like a token or its id")
-        if grant.sends is not msgspec.UNSET and not self._version.allows("tokens.sends"):
-            text = "peers of the last release would refuse a token with `sends`"
-            raise Refused("OlderPeer", f"{text}: run `mesh upgrade finalize` first")
         if CALLER in grant.roles:
             text = f"{CALLER!r} stands for a run's owner, and needs no grant: rename that role"
             raise Refused("InvalidInput", text)

@@ -209,15 +209,10 @@ class SettingsListing:
         """Return whether a live peer can lead partitions."""
         return self._views.is_eligible(peer)
 
-    async def ask(self, peer: bytes) -> list[Setting] | None:
-        """Ask a member once for its settings. Return None if it does not answer in time."""
-        with trio.move_on_after(REPEAT_S):
-            answer = await self._requests.ask(lambda id: SendReload(peer, SettingsRequest(id)))
-            if answer.peer == peer and isinstance(answer.message, SettingsReply):
-                return list(answer.message.settings)
-        return None
-
     async def _ask(self, peer: bytes, found: dict[bytes, list[Setting]]) -> None:
-        while (settings := await self.ask(peer)) is None:
-            pass
-        found[peer] = settings
+        """Ask a member for its settings until it answers."""
+        while peer not in found:
+            with trio.move_on_after(REPEAT_S):
+                answer = await self._requests.ask(lambda id: SendReload(peer, SettingsRequest(id)))
+                if answer.peer == peer and isinstance(answer.message, SettingsReply):
+                    found[peer] = list(answer.message.settings)

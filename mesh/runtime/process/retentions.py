@@ -4,8 +4,6 @@ Each leader deletes ended runs by itself, and leaders change. So a peer reads ea
 retention from its record, and keeps these in a file: a peer that is down still counts, also after a
 restart here. It stops counting only once it is drained or revoked. A new leader deletes nothing for
 a minute, in which a newcomer's record reaches it.
-
-A member that speaks only mesh version 14 has no retention in its record, and is asked for it.
 """
 
 from pathlib import Path
@@ -23,19 +21,18 @@ from protocols.errors import ConfigurationError
 from protocols.gossip.events import PeerRevoked
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS
-from protocols.signals import DepartureLearned, MemberDown, MemberForgotten, MemberUp
+from protocols.signals import DepartureLearned, MemberForgotten, MemberUp
 from protocols.tasks.commands import RetainRuns
 
 FILE = "retentions.json"
 STORE_PAUSE_S = 1.0
 """The least time between two writes of the file, because a large mesh starts all at once."""
-ASK_PAUSE_S, ASK_PAUSE_LIMIT_S = 0.5, 16.0
 
 
 class Retentions:
     """Collects the other peers' retention settings, and gives the longest to the task engine."""
 
-    hears = (MemberUp, MemberDown, DepartureLearned, MemberForgotten, PeerRevoked)
+    hears = (MemberUp, DepartureLearned, MemberForgotten, PeerRevoked)
 
     def __init__(
         self, place: Path, core: PeerCore, driver: CommandSink, listing: SettingsListing
@@ -50,67 +47,40 @@ class Retentions:
         except (OSError, msgspec.MsgspecError) as error:
             self._log.warning("retentions-lost", why=str(error))
         self._stored = dict(self._kept)
-        self._boots: dict[bytes, int] = {}
-        """The boot in which each live member is asked. A retention changes only with a restart."""
-        self._unasked: list[bytes] = []
         self._changed = trio.Event()
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take the retention of a member that has come up, or drop that of a departed one."""
-        assert isinstance(
-            event, MemberUp | MemberDown | DepartureLearned | MemberForgotten | PeerRevoked
-        ), "it hears nothing else"
+        assert isinstance(event, MemberUp | DepartureLearned | MemberForgotten | PeerRevoked), (
+            "it hears nothing else"
+        )
         peer = event.peer
         record = self._core.gossip.record_of(peer)
         if not isinstance(event, MemberUp):
-            self._boots.pop(peer, None)
             is_gone = isinstance(event, MemberForgotten) and not event.may_return
             if is_gone or isinstance(event, PeerRevoked) or (record and record.for_good):
                 self._kept.pop(text_id(peer), None)
         elif peer == self._core.peer or record is None:
             return
-        elif record.retention_ms:
-            self._boots.pop(peer, None)
+        else:
             self._take(peer, record.retention_ms)
-        elif self._boots.get(peer) != event.boot:
-            self._boots[peer] = event.boot
-            self._unasked.append(peer)
         self._changed.set()
 
     async def run(self) -> None:
-        """Ask members, and tell the task engine the longest retention, until cancelled."""
+        """Tell the task engine the longest retention, and store all of them, until cancelled."""
         told = 0
-        async with trio.open_nursery() as nursery:
-            while True:
-                self._changed = trio.Event()
-                while self._unasked:
-                    nursery.start_soon(self._ask, self._unasked.pop())
-                if (longest := max(self._kept.values(), default=0)) != told:
-                    self._driver.submit(RetainRuns((told := longest) * MILLISECOND_NS))
-                await self._store()
-                await self._changed.wait()
+        while True:
+            self._changed = trio.Event()
+            if (longest := max(self._kept.values(), default=0)) != told:
+                self._driver.submit(RetainRuns((told := longest) * MILLISECOND_NS))
+            await self._store()
+            await self._changed.wait()
 
     def _take(self, peer: bytes, retention_ms: int) -> None:
         if self._listing.may_lead(peer):
             self._kept[text_id(peer)] = min(retention_ms, SECONDS_LIMIT * 1000)
         else:
             self._kept.pop(text_id(peer), None)
-
-    async def _ask(self, peer: bytes) -> None:
-        pause_s = ASK_PAUSE_S
-        boot, may_hold = self._boots.get(peer), self._core.gossip.may_hold_replicas
-        while boot is not None and self._boots.get(peer) == boot and may_hold(self._core.peer):
-            if not self._listing.may_lead(peer):
-                self._take(peer, 0)
-            elif (settings := await self._listing.ask(peer)) is None:
-                await trio.sleep(pause_s)
-                pause_s = min(2 * pause_s, ASK_PAUSE_LIMIT_S)
-                continue
-            elif self._boots.get(peer) == boot:
-                amounts = [each.amount or 0 for each in settings if each.name == "retention"]
-                self._take(peer, max([0, *amounts]))
-            self._changed.set()
-            return
 
     async def _store(self) -> None:
         if (kept := dict(self._kept)) != self._stored:

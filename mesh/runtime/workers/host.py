@@ -46,7 +46,6 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
-from mesh.runtime.typed_gate import admitted
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
 from mesh.runtime.workers.arrivals import Arrivals
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
@@ -83,7 +82,6 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.messages import RETURNED
 from protocols.tasks.parameters import LEASE_TTL_MS
-from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import NAME_LIMIT
 
 STOP_GRACE_S = 2.0
@@ -126,11 +124,9 @@ class WorkerHost:
         lease_left_ns: Callable[[str, int], int] = lambda task, attempt: 0,
         board: BoardCopy | None = None,
         mesh_excess: MeshExcess = lambda command: "",
-        version: ActiveVersion | None = None,
     ) -> None:
         name_sources(secrets)
         self._driver = driver
-        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._socket = socket
         self._logs = logs
         self._memory = memory
@@ -730,8 +726,8 @@ class WorkerHost:
 
     def _refuse_as_too_old(self, worker: WorkerLink, agent: str) -> None:
         text = (
-            f"the worker of the agent {agent[:NAME_LIMIT]} runs release 0.6 or older, and this "
-            "peer needs 0.7 or newer: upgrade stigmesh where the worker runs, and start it again"
+            f"the worker of the agent {agent[:NAME_LIMIT]} runs release 0.7 or older, and this "
+            "peer needs 0.8 or newer: upgrade stigmesh where the worker runs, and start it again"
         )
         self._log.error("worker-refused", name=worker.connection.name, error=text)
         if worker.process is not None:
@@ -765,7 +761,7 @@ class WorkerHost:
         self.fleet.end(number)
 
     def _ended_inline(self, ends: list[JobEnd]) -> None:
-        self._attempts.end(admitted(self._version, Ended(ends=ends)).ends)
+        self._attempts.end(ends)
         self._driver.flush()
 
     def _inline_said(self, message: Park | Progress | Log) -> None:

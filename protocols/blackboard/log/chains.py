@@ -8,12 +8,9 @@ An honest writer signs only one header for each sequence number, and each header
 of the previous one. So two headers of one chain prove a *fork* (equivocation) if their ranges
 overlap, or if they are adjacent and the later one lacks the hash of the earlier one.
 
-The number of chains is limited, and far more so in a mesh whose version cannot retire them
-(`retirement`), since each of its vectors lists them all.
-
-A writer begins no chain in the last eighth of a limit, which is left for chains that it has not
-heard of, such as those that others begin at the same time. A peer that has no room for a chain
-nevertheless says that its copy is stale (`refused_writes`).
+The number of chains is limited. A writer begins no chain in the last eighth of a limit, which is
+left for chains that it has not heard of, such as those that others begin at the same time. A peer
+that has no room for a chain nevertheless says that its copy is stale (`refused_writes`).
 
 Invariants:
     board-one-segment-per-number: The stored segments of a chain do not overlap, unless its writer
@@ -38,17 +35,15 @@ from protocols.blackboard.log.segments import (
     decode_header,
     header_hash,
 )
-from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet, Reach
+from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach
 from protocols.blackboard.parameters import (
     GENERATIONS_LIMIT,
     KEPT_CHAINS_LIMIT,
     MEMBERS_LIMIT,
-    UNRETIRED_GENERATIONS_LIMIT,
     WRITERS_BEGUN_LIMIT,
 )
 from protocols.blackboard.storage.rows import Rows
 from protocols.errors import Malformed
-from protocols.versions import ActiveVersion
 
 
 def usable(limit: int) -> int:
@@ -137,9 +132,8 @@ def is_linked(header: Header) -> bool:
 class Chains:
     """The state of every chain that this peer has heard of, for all writers."""
 
-    def __init__(self, rows: Rows, version: ActiveVersion) -> None:
+    def __init__(self, rows: Rows) -> None:
         self._rows = rows
-        self._version = version
         self._numbered: list[Chain] = []
         """Rows refer to a chain by its index in this list, which has the order of `states`."""
         self.states: dict[Chain, ChainState] = {}
@@ -166,43 +160,31 @@ class Chains:
             self.generations[chain[0]] = self.generations.get(chain[0], 0) + 1
         return state
 
-    @property
-    def may_retire(self) -> bool:
-        """Whether the mesh's version allows chains to be retired."""
-        return self._version.allows("board.digest:retired")
-
-    def _limits(self) -> tuple[int, int]:
-        """Return the most chains of one writer, and of all."""
-        if self.may_retire:
-            return GENERATIONS_LIMIT, KEPT_CHAINS_LIMIT
-        return UNRETIRED_GENERATIONS_LIMIT, CHAINS_LIMIT
-
     def has_room_for(self, writer: bytes) -> bool:
         """Return whether the limits on chains allow one more generation of this writer."""
-        (of_one, of_all), own = self._limits(), self.generations.get(writer, 0)
+        own = self.generations.get(writer, 0)
         # A writer's latest chain is never retired, so the writers must fit a vector.
-        is_listed = own > 0 or len(self.generations) < MEMBERS_LIMIT or not self.may_retire
-        return len(self.states) < of_all and own < of_one and is_listed
+        is_listed = own > 0 or len(self.generations) < MEMBERS_LIMIT
+        return len(self.states) < KEPT_CHAINS_LIMIT and own < GENERATIONS_LIMIT and is_listed
 
     def reason_against_new(self, writer: bytes) -> str:
         """Return which limit forbids a writer to begin another chain, and what to do, or ""."""
-        (of_one, of_all), own = self._limits(), self.generations.get(writer, 0)
-        upgrade = "" if self.may_retire else "run `mesh upgrade finalize`, which raises it, or "
-        if own >= usable(of_one):
+        own = self.generations.get(writer, 0)
+        if own >= usable(GENERATIONS_LIMIT):
             return (
                 "this peer cannot write to the blackboard, because it has reached the limit of "
-                f"{usable(of_one):,} generations of writes, which restarts of its host use up: "
-                f"{upgrade}write at another peer, and replace this one with a new peer"
+                f"{usable(GENERATIONS_LIMIT):,} generations of writes, which restarts of its host "
+                "use up: write at another peer, and replace this one with a new peer"
             )
-        if len(self.states) >= usable(of_all):
-            limit = f"{usable(of_all):,} generations of writes of all peers"
+        if len(self.states) >= usable(KEPT_CHAINS_LIMIT):
+            limit = f"{usable(KEPT_CHAINS_LIMIT):,} generations of writes of all peers"
         elif not own and len(self.generations) >= WRITERS_BEGUN_LIMIT:
-            limit, upgrade = f"{WRITERS_BEGUN_LIMIT:,} peers that have ever written", ""
+            limit = f"{WRITERS_BEGUN_LIMIT:,} peers that have ever written"
         else:
             return ""
         return (
             "this peer cannot begin to write to the blackboard, which has reached the limit of "
-            f"{limit}: {upgrade}write at a peer that has written since it started, or restore a "
+            f"{limit}: write at a peer that has written since it started, or restore a "
             "backup, which keeps only the generations that have live entries"
         )
 

@@ -143,11 +143,11 @@ class Retirement:
 
     @property
     def is_in_use(self) -> bool:
-        """Whether the mesh's version allows retirement, and this peer has enough chains for it."""
+        """Whether this peer has enough chains to retire."""
         if len(self._chains.states) <= self._retire_above:
             return False
         self._refresh()
-        return self._retirable > self._retire_above and self._chains.may_retire
+        return self._retirable > self._retire_above
 
     def generations_of(self, writer: bytes) -> list[int]:
         """Return, in order, the generations of a writer in which this peer knows an op."""

@@ -219,11 +219,6 @@ class AntiEntropy:
         if not self.members:
             self._next_at = None
 
-    def compare_again(self, peer: bytes, now: Now) -> None:
-        """Resend the digest to a member that is not synchronised yet, now its frontier is known."""
-        if self._session is None and peer in self._unsynced:
-            self._outbox.send(peer, self.digest(is_reply_wanted=True, now=now))
-
     def compare_soon(self, now: Instant) -> None:
         """Bring the next round of anti-entropy forward, because a write or difference was seen."""
         if self.is_quiet:

@@ -30,7 +30,6 @@ from protocols.blackboard.store import Store
 from protocols.blackboard.sync.proposals import Proposals, Stable
 from protocols.blackboard.sync.roster import Roster
 from protocols.blackboard.sync.shared_clock import SharedClock
-from protocols.blackboard.sync.statement_exchange import StatementExchange
 from protocols.blackboard.values.attempts import ORDERED_TYPES
 from protocols.blackboard.values.crdts import resets_to_restate
 from protocols.blackboard.values.receipts import is_receipt
@@ -58,7 +57,6 @@ class GarbageCollector:
         store: Store,
         roster: Roster,
         proposals: Proposals,
-        exchange: StatementExchange,
         clock: SharedClock,
         members: Collection[bytes],
         outbox: Outbox,
@@ -68,7 +66,6 @@ class GarbageCollector:
         self._store = store
         self._roster = roster
         self._proposals = proposals
-        self._exchange = exchange
         self._outbox = outbox
         self._members = members
         self._next_at: Instant | None = None
@@ -91,7 +88,7 @@ class GarbageCollector:
         mine = self._store.chains.prefixes()
         if not peers:
             return Stable(mine, {})
-        found = (self._exchange if self._exchange.is_in_use else self._proposals).stable(peers)
+        found = self._proposals.stable(peers)
         if found is None:
             return Stable({}, {})
         return Stable(least([mine, found.frontier]), found.written, found.passed_ms)
@@ -240,7 +237,6 @@ class GarbageCollector:
             self._next_at = at + COLLECT_PAUSE_NS
             return
         self._next_at = None
-        self._exchange.work(now)
         if not (self._needs_frontier and self._can_all_sign(now)):
             self._needed_since = None
             return
@@ -252,8 +248,8 @@ class GarbageCollector:
             self._next_at = min(turn_at, at + self._parameters.frontier_interval_ns)
 
     def _can_all_sign(self, now: Now) -> bool:
-        """Return whether the mesh has proposals, and every peer in the quorum is a live member."""
-        peers = None if self._exchange.is_in_use else self._roster.quorum(now)
+        """Return whether there is a quorum, and every peer in it is a live member."""
+        peers = self._roster.quorum(now)
         return peers is not None and all(peer in self._members for peer in peers)
 
     def look_at(self, at: Instant) -> None:
@@ -263,7 +259,7 @@ class GarbageCollector:
 
     def schedule(self, now: Instant) -> None:
         """Schedule `wake`, if any op may become garbage."""
-        if self._next_at is None and (self._store.collectable or self._exchange.has_work):
+        if self._next_at is None and self._store.collectable:
             self._next_at = now + self._parameters.frontier_interval_ns
 
     def deadline(self) -> Instant | None:

@@ -34,7 +34,6 @@ from protocols.errors import Malformed
 from protocols.machine import Instant, Now
 from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
-from protocols.versions import ActiveVersion
 
 DIGEST, ANSWER, STATEMENT, PROPOSAL = "digest", "answer", "statement", "proposal"
 """What a vector is part of. One of each kind can wait for each member."""
@@ -85,7 +84,6 @@ class RetiredLists:
         retirement: Retirement,
         members: Collection[bytes],
         overlay: Overlay,
-        version: ActiveVersion,
         outbox: Outbox,
     ) -> None:
         self._parameters = parameters
@@ -93,7 +91,6 @@ class RetiredLists:
         self._retirement = retirement
         self._members = members
         self._overlay = overlay
-        self._version = version
         self._outbox = outbox
         self.of_proposal: dict[bytes, bytes] = {}
         self._fetches: dict[bytes, _Fetch] = {}
@@ -114,7 +111,7 @@ class RetiredLists:
         fetch = self._fetches.get(link)
         needed, lists, missing = self._gather(kind, retired, fetch.lists if fetch else {})
         if missing:
-            if link in self._members and self._version.allows("board.ask-retired"):
+            if link in self._members:
                 fetch = fetch or self._begin_fetch(link, now.monotonic_ns)
                 fetch.waiting[kind] = retired, then
                 self._ask(link, fetch, missing, now.monotonic_ns)

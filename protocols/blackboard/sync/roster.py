@@ -24,7 +24,6 @@ from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
-from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.parameters import MEMBERS_LIMIT, BoardParameters
 from protocols.blackboard.records import FrontierForgotten, MemberAbsent, MemberMet, MemberStopped
 from protocols.blackboard.writes.writers import Writers
@@ -32,9 +31,6 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.quorum import tolerated
 from protocols.trust import Trust
-from protocols.versions import ActiveVersion
-
-ABSENT = "board.absent"
 
 
 class Roster:
@@ -52,7 +48,6 @@ class Roster:
         writers: Writers,
         trust: Trust,
         members: Collection[bytes],
-        version: ActiveVersion,
         outbox: Outbox,
     ) -> None:
         self._me = me
@@ -60,7 +55,6 @@ class Roster:
         self._writers = writers
         self._trust = trust
         self._members = members
-        self._version = version
         self._outbox = outbox
         self.met: dict[bytes, int] = {}
         self._stopped: dict[bytes, MemberStopped] = {}
@@ -84,8 +78,7 @@ class Roster:
             self._met_at = now.monotonic_ns
         if self.met.get(peer):
             self.met[peer] = 0
-            if self._version.allows(ABSENT):
-                self._outbox.persist(MemberMet(peer))
+            self._outbox.persist(MemberMet(peer))
         self.meet(peer)
 
     def meet(self, peer: bytes) -> None:
@@ -98,8 +91,7 @@ class Roster:
         """Start the horizon of a remembered peer that is no member, unless it has begun."""
         if self.met.get(peer) == 0:
             self.met[peer] = wall_ms = max(1, now.wall_ns // MILLISECOND_NS)
-            if self._version.allows(ABSENT):
-                self._outbox.persist(MemberAbsent(peer, wall_ms))
+            self._outbox.persist(MemberAbsent(peer, wall_ms))
 
     def note_absences(self, now: Now) -> None:
         """Start the horizons of the peers that have not come up since this peer's restart."""
@@ -107,13 +99,13 @@ class Roster:
             if peer not in self._members:
                 self.member_down(peer, now)
 
-    def member_left(self, peer: bytes, had: tuple[Reach, ...], now: Now) -> None:
-        """Stop counting a member that has left, but keep the tombstones beyond the vector `had`."""
+    def member_left(self, peer: bytes, now: Now) -> None:
+        """Stop counting a member that has left, but keep the tombstones that it may lack."""
         if peer not in self.met:
             return
         self._forget(peer)
         if peer not in self._drained:
-            stop = MemberStopped(peer, had, now.wall_ns // MILLISECOND_NS)
+            stop = MemberStopped(peer, (), now.wall_ns // MILLISECOND_NS)
             self.restore(stop)
             self._outbox.persist(stop)
 
@@ -198,9 +190,8 @@ class Roster:
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
         """Yield the journal records of all remembered and stopped peers."""
-        has_absences = self._version.allows(ABSENT)
         for peer, wall_ms in self.met.items():
-            yield MemberAbsent(peer, wall_ms) if wall_ms and has_absences else MemberMet(peer)
+            yield MemberAbsent(peer, wall_ms) if wall_ms else MemberMet(peer)
         yield from self._stopped.values()
 
     def restore(self, record: MemberMet | MemberAbsent | MemberStopped | FrontierForgotten) -> None:

@@ -13,7 +13,7 @@ Invariants:
 """
 
 import random
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -92,7 +92,7 @@ class Agreement(NamedTuple):
 class Tally:
     """What some members' statements say for a reset of this peer, in either case of `repair`."""
 
-    def __init__(self, store: Store, statements: Iterable[Frontier] = ()) -> None:
+    def __init__(self, store: Store) -> None:
         self._store = store
         self._above: dict[bytes, tuple[Chain, int]] = {}
         """The members that have collected an op which this peer lacked, each with one such op."""
@@ -103,8 +103,6 @@ class Tally:
         self._lives: dict[bytes, bytes] = {}
         """The checksums of the members that have the same vector."""
         self._floor_of_others: dict[Chain, int] | None = None
-        for said in statements:
-            self.add(said)
 
     def add(self, said: Frontier) -> bool:
         """Count a statement, and return whether it supports a reset."""
@@ -188,9 +186,7 @@ class Statements:
         members: Collection[bytes],
         overlay: Overlay,
         outbox: Outbox,
-        exchanged: Callable[[], list[Frontier] | None],
     ) -> None:
-        """`exchanged` returns the members' statements in mesh version 14, and otherwise None."""
         self._keyring = keyring
         self._longest_pause_ns = parameters.sync_rest_ns
         self._rng = rng
@@ -199,7 +195,6 @@ class Statements:
         self._members = members
         self._overlay = overlay
         self._outbox = outbox
-        self._exchanged = exchanged
         self._inquiry: _Inquiry | None = None
         self._ask_at: Instant = 0
         self._pause_ns = FIRST_PAUSE_NS
@@ -241,8 +236,6 @@ class Statements:
             self._inquiry = None
 
     def _tally(self, now: Now) -> Tally:
-        if (exchanged := self._exchanged()) is not None:
-            return Tally(self._store, exchanged)
         self.wake(now.monotonic_ns)
         if self._inquiry is None:
             self._inquiry = _Inquiry(Tally(self._store), now.monotonic_ns)

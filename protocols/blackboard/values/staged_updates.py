@@ -22,8 +22,6 @@ from protocols.blackboard.values.replica import Replica
 from protocols.blackboard.values.turns import number_in
 from protocols.wire import CountField, PeerIdField, encode
 
-FORMAT = "board.staged-update"
-"""The name in `INTRODUCED` of staged updates, and of the strong keys that order them."""
 STAGED_MS = 600_000
 """How long an update that its peer has left unfinished can still be published."""
 PIECE_BYTES, PIECES_LIMIT = 32 * 1024, 4

@@ -32,8 +32,6 @@ from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, STEP_MARKS_LIMIT, 
 from protocols.blackboard.values.attempts import attempt_of, shows_successor
 from protocols.blackboard.values.write_backs import without_yielded
 
-OWN_MARKS = "board.own-marks"
-
 
 def mark_of(step: bytes, *, is_own: bool = False) -> Turn:
     """Return the mark of a workflow's step, as its own op has it or as later ops inherit it."""

@@ -52,7 +52,7 @@ from protocols.blackboard.store import Store
 from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import ADDING, REMEMBERED_MS, digest_of, is_receipt
 from protocols.blackboard.values.resets import SUMS
-from protocols.blackboard.values.turns import OWN_MARKS, has_mark, has_turn, mark_of, number_in
+from protocols.blackboard.values.turns import has_mark, has_turn, mark_of, number_in
 from protocols.blackboard.values.write_backs import UNCLAIMED, YIELDED
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.blackboard.writes.open_segment import OpenSegment, Share
@@ -65,7 +65,6 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.versions import ActiveVersion
 
 GENERATION_RANDOM_BITS = 16
 EDITS_LIMIT = 4096
@@ -104,9 +103,7 @@ class LocalWrites:
         must_yield: Callable[[tuple[Edit, ...], SeenVersion, int], bool],
         pushes: Pushes,
         restart: RestartCheck,
-        version: ActiveVersion,
     ) -> None:
-        self._version = version
         self._restart = restart
         self._pushes = pushes
         self._must_yield = must_yield
@@ -276,8 +273,7 @@ class LocalWrites:
             raise Refused(YIELDED, f"somebody else has changed {replaces.key} since it was read")
         self._require_chain()
         generation, first = self._next_dot(now)
-        is_own = self._version.allows(OWN_MARKS)
-        mark = mark_of(command.step, is_own=is_own) if command.step else None
+        mark = mark_of(command.step, is_own=True) if command.step else None
         later: list[Op] = []
         ops = make_ops(
             store.replica, command.edits, me, generation, first, wall_ms, self._policies, once,

@@ -32,7 +32,6 @@ from protocols.blackboard.records import RecipientsKept
 from protocols.machine import Instant
 from protocols.neighbours import Overlay
 from protocols.outbox import Outbox
-from protocols.versions import ActiveVersion
 
 ASKED_LIMIT = 16
 """The most remembered peers that a restart asks if its disk names no recipients."""
@@ -57,14 +56,12 @@ class RestartCheck:
         parameters: BoardParameters,
         members: Collection[bytes],
         overlay: Overlay,
-        version: ActiveVersion,
         outbox: Outbox,
         has_epoch: bool,
     ) -> None:
         self._starting_ns = parameters.starting_ns
         self._members = members
         self._overlay = overlay
-        self._version = version
         self._outbox = outbox
         self._has_epoch = has_epoch
         self._kept: RecipientsKept | None = None
@@ -74,7 +71,7 @@ class RestartCheck:
 
     def note_recipients(self) -> None:
         """Journal the neighbours if they have changed, unless the earlier ones are being asked."""
-        if self._check is None and self._has_epoch and self._version.allows("board.recipients"):
+        if self._check is None and self._has_epoch:
             peers = self._overlay.neighbours()
             if self._kept is None or self._kept.peers != peers:
                 self._kept = RecipientsKept(peers)

@@ -20,7 +20,6 @@ from protocols.tasks.context import LeaderContext
 from protocols.tasks.parts import Part, WorkLists
 from protocols.tasks.routing.resender import Pace, Request, Resender
 
-APPROVALS = "tasks.approval-wanted"
 PACE = Pace(500 * MILLISECOND_NS, 2 * SECOND_NS)
 KEPT_NS = 25 * SECOND_NS
 """A request is dropped once no reservation has needed it for this long. Each looks every 10 s."""

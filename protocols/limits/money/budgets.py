@@ -50,7 +50,7 @@ from protocols.errors import Refused
 from protocols.limits.messages import ApprovalTold, ApprovalWanted
 from protocols.limits.money import legacy
 from protocols.limits.money.advice import MORE_TASKS, advice_for, verdict_on
-from protocols.limits.money.approvals import APPROVALS, Approvals
+from protocols.limits.money.approvals import Approvals
 from protocols.limits.money.balances import ABANDONED_MS, DEADLOCK_MS, Balance, Change
 from protocols.limits.money.exemptions import with_exemptions
 from protocols.limits.money.ledger import Ledger
@@ -528,7 +528,7 @@ class Budgets:
         """
         if not any(more[:CALLS]) or isinstance(want.request, QuoteHold):
             return False
-        may_move = self._subtotals.are_kept and self._local.voter_of(want.task) is None
+        may_move = self._local.voter_of(want.task) is None
         return may_move and not self._local.replicate(want.task)
 
     def _has_head_start(self, want: _Want, budget: Budget) -> bool:
@@ -648,7 +648,7 @@ class Budgets:
     def _asks_in(self, task: Task, budget: Budget) -> int | None:
         """Return the partition that asks people for a task (`approvals.py`), or else None."""
         is_remote = budget.run or (budget.principal and is_voting(task.envelope))
-        if not (is_remote and self._context.version.allows(APPROVALS)):
+        if not is_remote:
             return None
         return self._context.leaders.partition_of(_host_of(task, budget) or task.id)
 

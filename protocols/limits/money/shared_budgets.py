@@ -13,7 +13,6 @@ would stop the rest of the run during every vote, even a free one.
 from msgspec.structs import replace
 
 from mesh.definitions.limits import BUDGETS_PREFIX
-from protocols.limits.money.approvals import APPROVALS
 from protocols.limits.money.balances import Balance, Change, applied, balance_in, stamped
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import RUN_ACCOUNTS, Amounts, Budget, plus
@@ -37,7 +36,6 @@ class SharedBudgets:
 
     def __init__(self, context: LeaderContext, gate: Gate, expiring: ExpiringValues) -> None:
         self._partitions = context.partitions
-        self._version = context.version
         self._gate = gate
         self._expiring = expiring
         self.time_ms = 0
@@ -64,7 +62,7 @@ class SharedBudgets:
         value = encode(replace(balance, raised=raised, changed_ms=changed_ms))
         self._expiring.put(payer.partition, BUDGETS_PREFIX + name, value, CHAIN_NS, now)
         self._gate.note(payer, has_register=True)
-        asks = budget.asks and not budget.is_callers and self._version.allows(APPROVALS)
+        asks = budget.asks and not budget.is_callers
         return Budget(budget.limits, asks, name, is_undoing=budget.is_undoing)
 
     def change(self, payer: Task, change: Change, held: Amounts) -> None:

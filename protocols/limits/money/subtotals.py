@@ -34,7 +34,6 @@ from protocols.tasks.rows.tables import decoded
 from protocols.tasks.state.task import Task
 from protocols.wire import CountField, encode
 
-FORMAT = "tasks.subtotals"
 SUBTOTALS = b"H/"
 IDLE_NS = 10 * SECOND_NS
 """A subtotal is deleted after one to two such periods without use."""
@@ -107,7 +106,6 @@ class Subtotals(TimedPart):
     """
 
     def __init__(self, context: LeaderContext) -> None:
-        self._version = context.version
         self._leaders = context.leaders
         self._partitions = context.partitions
         self._outbox = context.outbox
@@ -116,18 +114,13 @@ class Subtotals(TimedPart):
         self.inherited: list[Subtotal] = []
         self.due = NEVER
 
-    @property
-    def are_kept(self) -> bool:
-        """Whether the mesh's version has subtotals."""
-        return self._version.allows(FORMAT)
-
     def of(self, task: Task, principal: str) -> Subtotal | None:
         """Return the subtotal in which a task's use of a budget counts, if it is in a partition.
 
         A new one has no row until it is changed.
         """
         number = task.partition
-        if number not in self._partitions.by_number or not self.are_kept:
+        if number not in self._partitions.by_number:
             return None
         known = self._loaded(number)
         if (subtotal := known.get(principal)) is None:

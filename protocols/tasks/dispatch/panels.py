@@ -7,7 +7,7 @@ An agent that has only just gone is still listed, because a restart must not mak
 without a trace. Its call waits for it, and fails if it does not come back.
 """
 
-from mesh.definitions.panel_labels import AGENT_AWAY, NOT_FINALISED, host_labels, named_agent
+from mesh.definitions.panel_labels import AGENT_AWAY, host_labels, named_agent
 from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Now
 from protocols.signals import Labels
@@ -38,7 +38,6 @@ class Panels(Part):
         outcomes: Outcomes,
     ) -> None:
         self._catalogue = context.catalogue
-        self._version = context.version
         self._pools = pools
         self._gate = gate
         self._absent = absent
@@ -52,10 +51,8 @@ class Panels(Part):
         The version "" stands for any that a call by name could get.
 
         Raises:
-            Refused: The mesh is too old, or this peer cannot know them yet.
+            Refused: This peer cannot know them yet.
         """
-        if not self._version.allows("tasks.panel-labels"):
-            raise Refused("OlderPeer", NOT_FINALISED)
         catalogue, mono = self._catalogue, now.monotonic_ns
         if catalogue.is_cut_off() or self._absent.awaits_members(mono):
             refused = Refused("Unavailable", "this peer has yet to hear from the other members")

@@ -8,7 +8,7 @@ The worker enforces an attempt's timeout. The leader has a slightly longer one, 
 send heartbeats but never finish.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 
 import msgspec
 
@@ -16,7 +16,6 @@ from mesh.definitions.panel_labels import host_labels
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
 from protocols.sources import UNKNOWN, of_peers
-from protocols.tasks.bounds import NOTHING
 from protocols.tasks.context import LeaderContext
 from protocols.tasks.lifecycle.adoption import Adoption
 from protocols.tasks.lifecycle.attempts import Attempts, assigned_lot, has_result, timeout_ms_of
@@ -70,12 +69,8 @@ class Losses:
         outcomes: Outcomes,
         attempts: Attempts,
         adoption: Adoption,
-        may_submit: Callable[[str], bool],
     ) -> None:
-        self._may_submit = may_submit
-        """Says whether this peer takes a task of some parent. A draining one takes no new run."""
         self._parameters = context.parameters
-        self._version = context.version
         self._store, self._partitions = context.store, context.partitions
         self._catalogue = context.catalogue
         self._outbox = context.outbox
@@ -213,13 +208,7 @@ class Losses:
         """Give up the attempts that these tasks have at a lost peer.
 
         An attempt stays if its result has arrived, or if its remote worker may yet reconnect.
-
-        If this leader is stopping too, an attempt with a reservation stays until it counts as
-        silent, which normally leaves it to the next leader. Without subtotals, this one could
-        commit its end, and be gone before it has settled with the principal's budget.
         """
-        is_stopping_too = not self._may_submit("") and peer not in self._catalogue.members
-        is_stopping_too = is_stopping_too and not self._version.allows("tasks.subtotals")
         wait_ns = RECONNECT_NS if has_ended else SILENT_RECONNECT_NS
         for task in flights if has_ended else ():
             assert task.current is not None, "one-attempt-out: in flight without an attempt"
@@ -228,7 +217,6 @@ class Losses:
             task
             for task in flights
             if not (has_result(task) or self._attempts.awaits_worker(task, wait_ns, now))
-            and not (is_stopping_too and _has_reservation(task))
         )
         for task in tasks:
             self._dirty[pool_of(task)] = None
@@ -322,10 +310,6 @@ class Losses:
             self._lingering.attempts
         )
         return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
-
-
-def _has_reservation(task: Task) -> bool:
-    return task.account.tab is not None and task.account.tab.held != NOTHING
 
 
 def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:

@@ -12,7 +12,7 @@ from operator import attrgetter
 import msgspec
 
 from mesh.definitions.limits import CHAIN_TASKS, PEOPLE
-from mesh.definitions.panel_labels import BIDS, NOT_FINALISED, panel_labels
+from mesh.definitions.panel_labels import BIDS, panel_labels
 from mesh.definitions.quantities import size_text
 from protocols import sources
 from protocols.board_vectors import extended
@@ -764,8 +764,6 @@ class Checks:
 
     def _check_panel(self, spec: TaskSpec, known: KnownSkill) -> None:
         """Refuse a call of `ctx.consult_all` that could not be placed by a quote."""
-        if not self._version.allows("tasks.panel-labels"):
-            raise _refused(0, "OlderPeer", NOT_FINALISED)
         if known.queue is not None or known.actor is not None:
             text = f"{spec.skill} belongs to a queue or an actor, so its agents cannot be consulted"
             raise _refused(0, "InvalidInput", f"{text}: call it with ctx.consult")

@@ -61,8 +61,6 @@ from protocols.wire import CountField, encode
 HOME = 0
 """The partition that orders the changes of the table."""
 REGISTER = "pauses"
-ASKING = "tasks.pauses:empty"
-"""The format in which a peer without the right to hold replicas asks for the table."""
 PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
 ALONE_NS, UNANSWERED_NS = 2 * SECOND_NS, 5 * SECOND_NS
 """How long local tasks wait for the latest table while no member is up, and at most."""
@@ -135,7 +133,6 @@ class PauseReplication(TimedPart):
 
     def __init__(self, context: LeaderContext, gate: Gate, versions: Versions) -> None:
         self._me = context.me
-        self._version = context.version
         self._portion = context.parameters.portion_tasks
         self._catalogue = context.catalogue
         self._leaders = context.leaders
@@ -280,7 +277,7 @@ class PauseReplication(TimedPart):
         self._doubt = _Doubt(now.monotonic_ns, {*others} - {self._me}, askers)
         self._pauses.may_be_old = True
         self.due = now.monotonic_ns + ALONE_NS
-        if not (self._doubt.unheard and (self._leaders.may_lead or self._version.allows(ASKING))):
+        if not self._doubt.unheard:
             self._end_doubt()
             return
         self._send_soon(self._leaders.neighbours())

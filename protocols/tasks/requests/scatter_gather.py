@@ -141,7 +141,6 @@ class Surveys(Part):
 
     def __init__(self, context: ClientContext, lookups: Lookups) -> None:
         self._me = context.me
-        self._version = context.version
         self._parameters = context.parameters
         self._catalogue = context.catalogue
         self._leaders = context.leaders
@@ -174,10 +173,8 @@ class Surveys(Part):
         self._renumber(survey)
         if isinstance(command, RedriveTasks):
             nonce = command.nonce or f"{self._me[:8].hex()}/{survey.message.request}"
-            # Until then, no task follows the rule that asks for it.
-            repeat = command.repeat if self._version.allows("tasks.redrive:repeat") else None
             survey.message = replace(
-                survey.message, nonce=nonce, limits=command.limits, repeat=repeat
+                survey.message, nonce=nonce, limits=command.limits, repeat=command.repeat
             )
         if _may_match(command):
             self._look_at(survey, now.monotonic_ns)

@@ -3,9 +3,7 @@
 import pytest
 
 from mesh import Agent, Context, Refused
-from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
-from protocols.versions import OLDEST_VERSION, Software
 from tests.behaviour.access.refusals import kind, refusal
 from tests.support.tasks.earlier_runs import runs_begin_in
 
@@ -132,13 +130,6 @@ def test_a_run_of_the_last_release_takes_all_until_its_workflow_declares_some(al
     with runs_begin_in(14):
         silent, order = alice.submit("silent"), alice.submit("order")
     assert (accepted(alice, silent.id), accepted(alice, order.id)) == (ALL, DECLARED_ONLY)
-
-
-def test_the_right_needs_a_finalised_mesh():
-    settings = CoreSettings(software=Software(active=OLDEST_VERSION))
-    with LocalMesh(agents=agent, peers=1, settings=settings) as mesh:
-        refused = refusal(mesh.client.tokens.create, "hook", sends="order:paid")
-    assert "mesh upgrade finalize" in refused.message
 
 
 @pytest.mark.parametrize("names", [True, [""], ["a*b"], [1.5]])

@@ -8,10 +8,8 @@ import msgspec
 import pytest
 
 from mesh import Agent, Context, Refused, Sensitive
-from mesh.core.settings import CoreSettings
 from mesh.definitions.typed_values import DECIMAL, TypedText
 from mesh.testing import LocalMesh
-from protocols.versions import NEWEST_VERSION, OLDEST_VERSION, Software
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import settled, watching
 
@@ -175,13 +173,3 @@ def test_a_typed_text_outside_a_value_is_an_ordinary_text(mesh):
     edit = {"key": TypedText(DECIMAL, "1.5"), "action": "put", "value": TypedText(DECIMAL, "2.5")}
     mesh.client.ask("board.write", {"edits": [edit]})
     assert mesh.client.board.get("1.5") == Decimal("2.5")
-
-
-def test_values_are_plain_until_the_upgrade_is_finalised():
-    settings = CoreSettings(software=Software(active=OLDEST_VERSION))
-    with TokenMesh(peers=1, agents=agent, seed=1, settings=settings) as mesh:
-        for expected in (PLAIN, TYPED):  # The client's connection stays open.
-            mesh.client.board.put("k", TYPED)
-            assert mesh.client.board.get("k") == mesh.client.call("price") == expected
-            assert mesh.client.call("spell", value=TYPED) == repr(expected)
-            mesh.peer("peer-1").core.version.number = NEWEST_VERSION

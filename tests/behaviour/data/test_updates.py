@@ -11,11 +11,9 @@ import msgspec
 import pytest
 
 from mesh import Agent, Context, Refused, TaskFailed
-from mesh.core.settings import CoreSettings
 from mesh.local.requests.update_requests import TRIES_LIMIT, Update
 from mesh.testing import LocalMesh
 from protocols.blackboard.keys import VALUE_BYTES_LIMIT
-from protocols.versions import OLDEST_VERSION, Software
 from tests.support.local_mesh.token_mesh import TokenMesh
 
 agent = Agent("librarian")
@@ -384,9 +382,3 @@ def test_one_peer_is_enough_and_a_peer_need_not_be_an_elector():
         with LocalMesh(agents=agent, **options) as mesh:
             for count, peer in enumerate(mesh.peers, 1):
                 assert mesh.connect(peer).board.update("count", add_one) == count
-
-
-def test_a_mesh_of_the_last_version_refuses_updates():
-    settings = CoreSettings(software=Software(active=OLDEST_VERSION))
-    with LocalMesh(agents=agent, peers=1, settings=settings) as mesh:
-        assert "mesh upgrade finalize" in refusal(mesh.client.board.update, "a", add_one).message

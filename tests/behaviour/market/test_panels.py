@@ -7,7 +7,6 @@ import pytest
 
 from mesh import Agent, Answer, Context, NoRetry, Refused, Result, Tally, TaskFailed, Vote
 from mesh.testing import LocalMesh, explore, replay
-from protocols.versions import INTRODUCED, NEWEST_VERSION
 from tests.support.swarms.jurors import WAYS, apart, hosting, juror, jury, ran
 
 lead = Agent("lead")
@@ -313,15 +312,6 @@ def test_a_voter_can_ask_every_agent(way):
 
     with hosting(caller, *jury(way)) as mesh:
         assert mesh.client.decide("poll").choice == "abc"
-
-
-def test_a_panel_is_refused_until_the_upgrade_is_finalised(monkeypatch):
-    monkeypatch.setitem(INTRODUCED, "tasks.panel-labels", NEWEST_VERSION + 1)
-    with hosting(lead, *jury(), dead_letters=["plain"]) as mesh:
-        with pytest.raises(TaskFailed, match="mesh upgrade finalize"):
-            mesh.client.call("plain")
-        with pytest.raises(Refused, match="mesh upgrade finalize"):
-            mesh.client.options(requires="mesh.agent:a").call("check", claim="")
 
 
 def _best_of_four(mesh):

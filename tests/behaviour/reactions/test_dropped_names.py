@@ -3,9 +3,7 @@
 import pytest
 
 from mesh import Agent
-from mesh.core.settings import CoreSettings
 from mesh.local.notices.stalls import of_reaction, of_subscription
-from protocols.versions import OLDEST_VERSION, Software
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy, restart_all
 
@@ -128,13 +126,3 @@ def test_a_dropped_name_that_another_has_continued_does_not_hold_up_a_new_one():
         deploy(mesh, paying(kind, paid, "audit", agent="auditors"), "peer-2")
         mesh.run(10)
     assert len(paid) == 2 * INVOICES
-
-
-def test_a_rename_waits_before_the_upgrade_is_finalised_too(kind):
-    paid, settings = [], CoreSettings(software=Software(active=OLDEST_VERSION))
-    with TokenMesh(peers=1, agents=paying(kind, paid, "pay"), settings=settings) as mesh:
-        pay_all(kind, mesh)
-        deploy(mesh, paying(kind, paid, "settle"))
-        mesh.run(10)
-        assert "may replace pay" in kind.stalls(mesh)["settle"]
-    assert len(paid) == INVOICES

@@ -31,6 +31,7 @@ from tests.support.releases.release import (
     EIGHTH,
     LAST_WITH_SHARDS,
     LATEST,
+    NINTH,
     SECOND,
     SEVENTH,
     THIRD,
@@ -89,8 +90,8 @@ def test_a_killed_migration_is_finished_by_the_next_start():
 
 @pytest.mark.parametrize(
     ("first", "second", "version"),
-    [(SECOND, THIRD, 7), (SEVENTH, EIGHTH, 12), (EIGHTH, LATEST, 13)],
-    ids=["version 7", "version 12", "version 13"],
+    [(SECOND, THIRD, 7), (SEVENTH, EIGHTH, 12), (EIGHTH, NINTH, 13), (NINTH, LATEST, 14)],
+    ids=["version 7", "version 12", "version 13", "version 14"],
 )
 def test_a_folder_whose_last_upgrade_was_never_finalised_opens_whole(first, second, version):
     with mesh_folder() as folder:

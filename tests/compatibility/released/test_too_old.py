@@ -1,10 +1,10 @@
-"""Real processes of release 0.6 and of this one refuse each other, and those of 0.7 do not."""
+"""Real processes of release 0.7 and of this one refuse each other, and those of 0.8 do not."""
 
 import pytest
 
 from mesh.local.workers.worker_command import EXIT_REFUSED, MODULE
 from tests.support.processes.rig import until
-from tests.support.releases.release import EIGHTH, LATEST, at_hand, mesh_folder, socket_of
+from tests.support.releases.release import LATEST, NINTH, at_hand, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
@@ -25,8 +25,8 @@ from sage import agent
 with mesh.embedded(agent, dir="mesh"):
     pass
 """
-OLD_WORKER = "the worker of the agent sage runs release 0.6 or older"
-OLD_PEER = "the peer runs release 0.6 or older"
+OLD_WORKER = "the worker of the agent sage runs release 0.7 or older"
+OLD_PEER = "the peer runs release 0.7 or older"
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def says_once(ran, text):
 
 
 def test_a_worker_of_that_release_ends_with_the_reason(folder):
-    old, new = EIGHTH.at(folder), at_hand(folder)
+    old, new = NINTH.at(folder), at_hand(folder)
     new.mesh("up", "--peers", "1", "--detach")
     local = old.run("-m", MODULE, "--socket", socket_of(folder, "peer-1"), "sage.py")
     assert local.status == EXIT_REFUSED
@@ -65,16 +65,16 @@ def test_the_last_release_and_this_one_still_work_together(folder, is_peer_older
 
 
 def test_a_peer_does_not_keep_starting_such_a_worker(folder):
-    old, new = EIGHTH.at(folder), at_hand(folder)
+    old, new = NINTH.at(folder), at_hand(folder)
     agents = ("--agents", "sage.py", "--python", str(old.python))
     ran = new.mesh("up", "--peers", "1", "--detach", *agents, expect=None)
     assert says_once(ran, OLD_WORKER), ran.err
 
 
 def test_a_peer_of_that_release_can_only_be_stopped(folder):
-    old, new = EIGHTH.at(folder), at_hand(folder)
+    old, new = NINTH.at(folder), at_hand(folder)
     old.mesh("up", "--peers", "1", "--detach")
-    token = old.mesh("invite", "--workers").rows[0]["token"]
+    token = old.mesh("invite", "--workers", "--skills", "*").rows[0]["token"]
     commands = [("peers",), ("tasks",), ("doctor",), ("call", "echo"), ("up", "--detach")]
     for words in (*commands, ("worker", token, "--agents", "sage.py")):
         ran = new.mesh(*words, expect=None)

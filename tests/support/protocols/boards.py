@@ -22,7 +22,6 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CredentialRenewed, NeighboursChanged
 from protocols.statements import Revocation
 from protocols.trust import Trust, Verdict
-from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode, seal
 from simulations.world.store import SimulatedStore
 from tests.support.protocols.chains import make_chain
@@ -65,7 +64,6 @@ class Peer:
         self.disk_epoch = 1
         self.overlay = None
         """Its neighbours from its next start on, if not all members are."""
-        self.version = ActiveVersion(NEWEST_VERSION)
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
         self.records: dict[bytes, bytes] = {}
@@ -90,7 +88,6 @@ class Peer:
             self.disk_epoch,
             credential_of=self.records.get,
             overlay=self.overlay,
-            version=self.version,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:

@@ -30,13 +30,12 @@ from protocols.voting.events import ElectorContradicted, LotDrawn
 from protocols.voting.ledger import Action, Transact
 from protocols.voting.log import Log
 from protocols.voting.messages import AnswerShown, LogVote, Question, VoteShown
-from protocols.voting.normalising import choice_of, normalised, number
+from protocols.voting.normalising import choice_of, newest, normalised, number
 from protocols.voting.panels import lot_of
 from protocols.voting.records import BallotRecord, BlockRecord
 from protocols.voting.requests import (
     REQUEST_DOMAIN,
     Request,
-    Request3,
     Request4,
     decode_request,
     options_hash,
@@ -347,17 +346,17 @@ class BallotMesh(Mesh[BallotPeer]):
             self.peers[by].submit(msgspec.structs.replace(command, **changes))
 
     def _question_of(
-        self, command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring, _: bool
+        self, command: commands.OpenBallot, roll: Roll, number: int, keyring: Keyring
     ) -> tuple[Question, Request]:
         """The question, as the releases that wrote this form of request signed it."""
-        asked, request = question_of(command, roll, number, keyring, self.form is Request4)
-        if self.form in (Request3, Request4):
+        asked, request = question_of(command, roll, number, keyring)
+        if self.form is Request4:
             return asked, request
-        options = asked.options
+        options, folding = asked.options, newest(command.folding, keeps_ids=False)
         if self.form is Request:
-            options = tuple(normalised(each, request.folding) for each in command.options)
+            options = tuple(normalised(each, folding) for each in command.options)
         fields = {name: getattr(request, name) for name in self.form.__struct_fields__}
-        request = self.form(**fields | {"options": options_hash(options)})
+        request = self.form(**fields | {"folding": folding, "options": options_hash(options)})
         body = encode(request)
         return Question(body, keyring.sign(REQUEST_DOMAIN, body), asked.question, options), request
 

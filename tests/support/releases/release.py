@@ -111,7 +111,9 @@ EIGHTH = Release("6e37800ea", mesh_version=13)
 """The first release with crews."""
 NINTH = Release("fee129476", mesh_version=14)
 """The first release with strict workflows, awaited writes and the sandbox."""
-RELEASES = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH)
+TENTH = Release("09e90b56d", mesh_version=15)
+"""The first release with neighbours, panels, updates and typed values."""
+RELEASES = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH)
 LATEST = RELEASES[-1]
 """The only release from which upgrades roll, and whose programs have to keep working."""
 LAST_WITH_SHARDS = Release("110ff7c1")

@@ -67,7 +67,7 @@ from protocols.voting.commands import (
 from protocols.voting.counting.parties import behind
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
-from protocols.voting.requests import CLOSE_MOST_MS, FOURTH_REQUEST, ORIGIN_LIMIT
+from protocols.voting.requests import CLOSE_MOST_MS, ORIGIN_LIMIT
 from protocols.voting.rules import CERTIFIED
 from protocols.wire import NAME_LIMIT, encode
 
@@ -663,7 +663,7 @@ class BallotService:
             sources = merged(sources, replicas, answering.replicas)
         agent = self._core.tasks.voter_agent(end.task)
         # A certificate cannot show a gap, so an answer that has one must not count.
-        has_gap = end.error_kind == INCOMPLETE and self._core.version.allows(FOURTH_REQUEST)
+        has_gap = end.error_kind == INCOMPLETE
         if end.state == "done" and not has_gap:
             cast = CastAnswer(
                 ballot, bytes(end.value), end.confidence, sources=sources, agent=agent

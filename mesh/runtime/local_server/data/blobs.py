@@ -518,7 +518,7 @@ def _name(text: str) -> bytes:
 
 def putter_of(core: PeerCore, blob: bytes, holder: str, task: str) -> str:
     """Return the holder of an upload that `holder` makes for a task, which may be ""."""
-    if not (task and holder == PUT and core.version.allows("blobs.task-holder")):
+    if not (task and holder == PUT):
         return holder
     return holder_for(task) if len(core.blobs.holds(blob)) < TASK_HOLDS_LIMIT else holder
 

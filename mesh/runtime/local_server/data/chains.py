@@ -63,7 +63,6 @@ from protocols.board_vectors import joined
 from protocols.board_view import SeenVersion
 from protocols.chains.messages import (
     NO_SUCH_POST,
-    NOTE_VOTE,
     AddWrites,
     AwaitChain,
     ChainPending,
@@ -315,7 +314,7 @@ class ChainService:
     async def note_vote(self, cause: bytes) -> None:
         """Have the posted chains that `cause` names wait for the voters of a vote that follows."""
         roll = self._core.voting.electorate
-        if roll is not None and self._core.version.allows(NOTE_VOTE):
+        if roll is not None:
             for chain in chains_in(cause):
                 home = home_of(chain, await self._leaders.count())
                 # It does no harm to note a vote that is then refused, so no outcome is unknown.

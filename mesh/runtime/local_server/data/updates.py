@@ -144,9 +144,8 @@ class UpdateService:
         """Return once this copy has all committed updates of a key, which the caller then reads.
 
         Raises:
-            Refused: OlderPeer, Busy, WritesMissing, Full, or as the strong board does.
+            Refused: Busy, WritesMissing, Full, or as the strong board does.
         """
-        self._board.updates.require_version()
         ends = self._waits.time() + WAIT_S
         hold_ms = min(FIRST_HOLD_MS << min(conflicts, 8), HOLD_LIMIT_MS)
         line = self._lines.setdefault(key, Slots(1, self._waits))
@@ -215,7 +214,6 @@ class UpdateService:
             Refused: As for a put, or OutcomeUnknown until the electors answer. Unknown, if the
                 receipt of an earlier try would have expired.
         """
-        self._board.updates.require_version()
         commit = _Commit(key, ticket, write)
         try:
             await self._decide(commit, keeps_expiry)

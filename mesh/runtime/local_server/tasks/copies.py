@@ -87,11 +87,6 @@ class Copies:
         entries = (self._core.board.read(full_key(key), 0) for key in keys)
         return [bytes(entry.value) for entry in entries if entry is not None]
 
-    @property
-    def knows_putters(self) -> bool:
-        """Whether the mesh's version records which task has put a blob."""
-        return self._core.version.allows("blobs.find-uploads")
-
     async def find_uploads(
         self, ran_at: Iterable[bytes], *, holders: Sequence[str] = (), blobs: Sequence[str] = ()
     ) -> tuple[set[tuple[str, str]], set[bytes]]:
@@ -99,8 +94,6 @@ class Copies:
 
         That includes the members of `ran_at` that are away, since blobs may have been put there.
         """
-        if not self.knows_putters:
-            return set(), set()
         gossip, found = self._core.gossip, set[tuple[str, str]]()
         live = {self._core.peer, *gossip.alive()}
         records = [gossip.record_of(peer) for peer in ran_at if peer not in live]

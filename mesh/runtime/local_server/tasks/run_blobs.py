@@ -124,7 +124,7 @@ class RunBlobs:
         if blobs:
             needed |= await self._needed(blobs, staying)
         kept = (needed & blobs) | {blob for blob, holder in every if holder not in holders}
-        if silent or not self._copies.knows_putters:
+        if silent:
             kept |= seen.references - blobs
         uploads = sorted(upload for upload in own if upload[0] not in needed)
         return BlobPlan(uploads, sorted(blobs - kept), sorted(kept), seen.patches, silent)

@@ -6,12 +6,7 @@ from tests.support import pages
 from tests.support.paths import ROOT
 from tests.support.releases.release import LATEST
 
-UPGRADE_STEPS = {
-    "@agent.workflow\nasync def order(ctx: Context, item: str) -> str:\n    return f": (
-        '@agent.workflow(caller_sends=["address"])\n'
-        "async def order(ctx: Context, item: str) -> str:\n    return f"
-    ),
-}
+UPGRADE_STEPS = {}
 """The edits that the changelog asks of those pages' programs."""
 PAGES = LATEST.pages("README.md", "docs/start", "docs/build", "docs/operate", "docs/contribute")
 """No other page has a command to run. `make released` runs the programs of `docs/examples`."""

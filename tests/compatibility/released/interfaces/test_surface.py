@@ -30,15 +30,7 @@ NAMED = (
 """The manual names these outside the public modules, or a peer imports them to run an agent."""
 HELD = {"board": "Board", "board.strong": "StrongBoard", "blobs": "Blobs", "tokens": "Tokens"}
 """The entries that describe what clients and contexts hold, in their asynchronous form too."""
-ADVERSARY = (
-    "act corrupt forges_ends hosting_limit interval_ns never_rests offences received sending"
-)
-BREAKS = {
-    "AsyncClient.erase: chain": "`client.erase` is refused as `Undecided`",
-    "Client.erase: chain": "`client.erase` is refused as `Undecided`",
-    "LocalMesh.: electors": "A new mesh has at most seven electors",
-    **{f"FalseVoter.{each} is gone": "`FalseVoter` is a `Liar`" for each in ADVERSARY.split()},
-}
+BREAKS = {}
 """Each finding that is a deliberate break, with words of its line in the changelog."""
 
 

@@ -1,4 +1,4 @@
-"""A peer of release 0.6 or older is not used, and the error says what to do."""
+"""A peer of release 0.7 or older is not used, and the error says what to do."""
 
 import contextlib
 import socket
@@ -12,7 +12,7 @@ from mesh.local.ipc.codec import encode_value, for_peer, pack
 from mesh.local.ipc.one_shot_request import ask, greet, ping
 from mesh.local.messages import Answer, Ask, Hello, Ping, Pong, Welcome
 
-REFUSED = r"^cannot use .*old.*: the peer runs release 0\.6 or older.*`mesh down`[^\n]*$"
+REFUSED = r"^cannot use .*old.*: the peer runs release 0\.7 or older.*`mesh down`[^\n]*$"
 
 
 def welcome(release, name="old"):
@@ -60,12 +60,12 @@ def old(tmp_path):
     return tmp_path / "old.sock"
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.6.0", "0.6.9.dev1"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.7.0", "0.7.9.dev1"])
 def test_these_releases_are_too_old(release):
     assert welcome(release).is_too_old
 
 
-@pytest.mark.parametrize("release", ["0.7.0", "0.8.0rc1", "0.10.0", "1.0", "0", ""])
+@pytest.mark.parametrize("release", ["0.8.0", "0.9.0rc1", "0.10.0", "1.0", "0", ""])
 def test_later_releases_and_those_without_a_number_are_not(release):
     assert not welcome(release).is_too_old
 
@@ -75,7 +75,7 @@ def test_a_client_says_why_it_cannot_use_the_peer(old):
         async with AsyncClient(address=old):
             pass
 
-    with peer(old, "0.6.0"):
+    with peer(old, "0.7.0"):
         with pytest.raises(NoPeer, match=REFUSED), Client(address=old):
             pass
         with pytest.raises(NoPeer, match=REFUSED):
@@ -84,12 +84,12 @@ def test_a_client_says_why_it_cannot_use_the_peer(old):
 
 def test_a_client_goes_on_to_a_peer_that_it_can_use(old, tmp_path):
     last = tmp_path / "last.sock"
-    with peer(old, "0.6.0"), peer(last, "0.7.0"), Client(address=[old, last]) as client:
+    with peer(old, "0.7.0"), peer(last, "0.8.0"), Client(address=[old, last]) as client:
         assert client.home == "last"
 
 
 def test_a_command_asks_it_nothing_but_to_stop(old):
-    with peer(old, "0.6.0") as verbs:
+    with peer(old, "0.7.0") as verbs:
         with pytest.raises(NoPeer, match=REFUSED):
             greet(old)
         with pytest.raises(NoPeer, match=REFUSED):

@@ -8,7 +8,7 @@ import pytest
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
 from protocols.gossip.local_health import LocalHealth
 from protocols.gossip.rings import Rings, places_of
-from protocols.versions import JOINING, NEWEST_VERSION, OLDEST_VERSION, Software
+from protocols.versions import JOINING, OLDEST_VERSION, Software
 from tests.support.protocols.gossip_mesh import HashKeyring, peer_id
 from tests.unit.protocols.gossip.one import record
 
@@ -51,13 +51,10 @@ def test_nine_peers_are_all_neighbours_and_ten_are_not():
     assert 2 <= len(large.neighbours()) <= 8
 
 
-@pytest.mark.parametrize(
-    ("active", "is_sparse", "forwards"),
-    [(OLDEST_VERSION, False, False), (JOINING, True, False), (NEWEST_VERSION, True, True)],
-)
-def test_nothing_is_forwarded_before_the_version_allows_it(active, is_sparse, forwards):
+@pytest.mark.parametrize(("active", "forwards"), [(JOINING, False), (OLDEST_VERSION, True)])
+def test_a_newcomer_forwards_nothing_until_it_has_learned_the_version(active, forwards):
     rings = view(peer_id(0), crowd(30, software=Software(active=active)))
-    assert (len(rings.neighbours()) < 29, rings.forwards) == (is_sparse, forwards)
+    assert (len(rings.neighbours()) < 29, rings.forwards) == (True, forwards)
 
 
 @pytest.mark.parametrize("count", [10, 33, 150])

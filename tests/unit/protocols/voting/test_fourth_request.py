@@ -1,13 +1,11 @@
-"""The fourth version of the request: its gate, and what a liar can sign under it."""
+"""The fourth version of the request: what a liar can sign under it."""
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import astuple
 
 from mesh.runtime.local_server.views.certificates import read_decision
-from protocols.errors import Refused
 from protocols.sources import of_peers
-from protocols.versions import ActiveVersion
 from protocols.voting.answers import (
     CHOICE_LIMIT,
     SignedAnswer,
@@ -16,34 +14,17 @@ from protocols.voting.answers import (
     with_sources,
 )
 from protocols.voting.ballot import question_of
-from protocols.voting.ballots import Ballots
-from protocols.voting.commands import AdoptElectorate, OpenBallot
+from protocols.voting.commands import OpenBallot
 from protocols.voting.electorate import open_bundle
-from protocols.voting.messages import AnswerShown, Question
+from protocols.voting.messages import AnswerShown
 from protocols.voting.normalising import choice_of, normalised
-from protocols.voting.requests import Request3, decode_request
+from protocols.voting.requests import Request3
 from protocols.wire import encode
 from tests.support.protocols.voting_machines import BALLOT_MESH, BallotMesh, bundle, signer
-from tests.unit.protocols.voting.electorates import NOW
 
 ROLL = open_bundle(bundle(4), BALLOT_MESH, signer(0))
-THIRD, FOURTH = (
-    question_of(OpenBallot(1, "review", "1", b""), ROLL, 1, signer(0), it)[1]
-    for it in (False, True)
-)
-
-
-def test_a_mesh_that_is_not_finalised_asks_as_the_last_release_does():
-    ballots = Ballots(signer(0), BALLOT_MESH, 1, version=ActiveVersion(14))
-    ballots.submit(AdoptElectorate(bundle(4)), NOW)
-    for how in {"on": "verdict"}, {"folding": "text-3"}:
-        with pytest.raises(Refused, match="mesh upgrade finalize"):
-            ballots.submit(OpenBallot(1, "review", "1", b"", **how), NOW)
-    sent = [
-        getattr(it, "message", None) for it in ballots.submit(OpenBallot(1, "a", "1", b""), NOW)
-    ]
-    request = decode_request(next(it for it in sent if isinstance(it, Question)).request)
-    assert (type(request), request.folding) == (Request3, "text-2")
+FOURTH = question_of(OpenBallot(1, "review", "1", b""), ROLL, 1, signer(0))[1]
+THIRD = Request3(*astuple(FOURTH)[:-1])
 
 
 @given(st.text(st.characters(codec="utf-8"), min_size=1, max_size=128), st.booleans())

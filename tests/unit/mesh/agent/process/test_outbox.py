@@ -3,14 +3,11 @@
 import select
 import socket
 import time
-from decimal import Decimal
 
 import pytest
 
 from mesh.agent.process import outbox, part_batches
-from mesh.definitions.typed_values import decode_typed
 from mesh.local.ipc.codec import for_peer
-from mesh.local.ipc.value_encoding import KEPT, encode_plain
 from mesh.local.messages import NIL, Cancel, Ended, JobEnd, Keep, Part
 
 FIRST, SECOND, THIRD = (Cancel(request=number, task="t") for number in (1, 2, 3))
@@ -93,12 +90,3 @@ def test_a_full_socket_blocks_nobody_where_flags_are_ignored_as_on_macos(sockets
             received += unpacker.feed(sockets[1].recv(1 << 16))
         sender.close()
     assert received == messages
-
-
-@pytest.mark.parametrize(("knows_types", "sent"), [(True, Decimal("1.50")), (False, "1.50")])
-def test_only_a_peer_that_knows_typed_values_is_sent_them(sockets, knows_types, sent):
-    sender = outbox.Sender(sockets[0])
-    sender.peer_knows_types = knows_types
-    sender.add(JobEnd(job=1, status="ok", value=encode_plain(Decimal("1.50"), KEPT)))
-    sender.flush()
-    assert decode_typed(read_once(sockets[1])[0].ends[0].value) == sent

@@ -442,23 +442,23 @@ def test_a_worker_of_any_language_may_offer_skills(peer: FakePeer, dial: Dial) -
     assert "foreign" not in peer.driver.skills
 
 
-@pytest.mark.parametrize("mesh_version", [1, 13, 14])
+@pytest.mark.parametrize("mesh_version", [1, 14, 15])
 def test_a_worker_of_a_release_before_the_last_is_refused(peer, dial, mesh_version):
     wire, skills = dial(role="worker"), [SkillDeclaration(name="aged")]
     wire.send(Register(agent="sage", skills=skills, mesh_version=mesh_version), Ping(request=1))
-    if mesh_version < 14:
+    if mesh_version < 15:
         refused = wire.receive()
         assert (refused.request, refused.kind) == (0, "ProtocolMismatch")
-        assert "the agent sage runs release 0.6 or older" in refused.message
+        assert "the agent sage runs release 0.7 or older" in refused.message
     assert isinstance(wire.receive(), Pong)
-    assert ("aged" in peer.driver.skills) == (mesh_version == 14)
+    assert ("aged" in peer.driver.skills) == (mesh_version == 15)
 
 
 @pytest.mark.parametrize(("is_remote", "process"), [(True, None), (False, Mock())])
 def test_a_worker_of_this_package_that_states_no_mesh_version_is_too_old(is_remote, process):
     worker = WorkerLink(Mock(is_remote=is_remote), process)
     assert worker.is_too_old(Register(agent="sage", skills=[]))
-    assert not worker.is_too_old(Register(agent="sage", skills=[], mesh_version=14))
+    assert not worker.is_too_old(Register(agent="sage", skills=[], mesh_version=15))
 
 
 def test_skills_of_one_name_must_be_the_same(dial: Dial) -> None:

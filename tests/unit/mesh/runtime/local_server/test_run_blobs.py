@@ -3,13 +3,10 @@
 import pytest
 
 from mesh import Agent, BlobRef, Context, Refused
-from mesh.core.settings import CoreSettings
 from mesh.runtime.local_server.data import blobs
 from mesh.runtime.local_server.tasks import copies, run_blobs
 from mesh.testing import LocalMesh
 from protocols.blobs import erasure
-from protocols.versions import OLDEST_VERSION, Software
-from tests.support.local_mesh.token_mesh import TokenMesh
 
 agent = Agent("clinic")
 files = agent.actor("files", key="patient")
@@ -167,10 +164,3 @@ def test_the_peer_of_the_put_is_named_if_it_is_down_and_removes_the_blob_when_it
         assert keepers(mesh, "away") == []
         with pytest.raises(Refused, match="NoHolder"):
             mesh.client.blobs.get(PUT["away"])
-
-
-def test_a_blob_of_the_last_release_has_no_known_putter_and_stays():
-    settings = CoreSettings(software=Software(active=OLDEST_VERSION))
-    with TokenMesh(peers=1, agents=agent, settings=settings) as mesh:
-        assert fates(mesh.client.erase(ran(mesh, "step", "old"))) == ([], [PUT["old"].blob])
-        assert mesh.client.blobs.get(PUT["old"]) == b"old"

@@ -33,7 +33,8 @@ def test_an_absent_peers_retention_counts_for_as_long_as_it_may_return(tmp_path,
         async with trio.open_nursery() as nursery:
             nursery.start_soon(retentions.run)
             await wait_all_tasks_blocked()
-            retentions.notify(event)
+            if isinstance(event, retentions.hears):
+                retentions.notify(event)
             await wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
 

@@ -19,7 +19,7 @@ from protocols.blackboard.messages import (
     Sketch,
 )
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.records import FrontierHeard, ProposalSigned
+from protocols.blackboard.records import ProposalSigned
 from protocols.blackboard.sync import anti_entropy, garbage_collection, repair
 from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.effects import Effect, Persist, Send
@@ -27,12 +27,6 @@ from protocols.machine import SECOND_NS
 from protocols.wire import encode
 from tests.support.protocols.boards import WALL_S, Boards, Peer, pushed, revoke, told
 from tests.support.protocols.members import down, up
-
-
-@pytest.fixture(autouse=True, params=[14, 15])
-def version(request, monkeypatch):
-    monkeypatch.setattr("tests.support.protocols.boards.NEWEST_VERSION", request.param)
-    return request.param
 
 
 def test_a_put_that_a_delete_did_not_know_reads_the_same_whoever_has_collected_the_delete() -> None:
@@ -56,16 +50,6 @@ def test_a_put_that_a_delete_did_not_know_reads_the_same_whoever_has_collected_t
     assert all(len(list(peer.board.replica.live())) == 1 for peer in boards.peers)
 
 
-def test_nobody_states_anything_of_a_board_before_somebody_writes(version) -> None:
-    boards = Boards(3)
-    boards.wait(5)
-    assert not any(isinstance(message, FrontierShown) for message in boards.sent)
-    boards.put(boards.peers[0], "a", 1)
-    boards.wait(5)
-    stated = {message.body for message in boards.sent if isinstance(message, FrontierShown)}
-    assert len(stated) >= 3 if version == 14 else not stated
-
-
 def test_a_put_by_a_late_clock_after_a_delete_was_collected_shows_everywhere() -> None:
     boards = Boards(3)
     one, two, three = boards.peers
@@ -73,7 +57,7 @@ def test_a_put_by_a_late_clock_after_a_delete_was_collected_shows_everywhere() -
     boards.wait(5)
     boards.write(one, Edit("default/a", "delete"))
     boards.loses = lambda _, receiver, message: (
-        receiver is three and isinstance(message, FrontierShown | SignaturesShown)
+        receiver is three and isinstance(message, SignaturesShown)
     )
     boards.wait(5)
     assert [len(list(peer.board.replica.live())) for peer in boards.peers] == [0, 0, 1]
@@ -168,9 +152,7 @@ def test_a_peer_that_is_alone_before_the_others_have_stated_anything_collects_no
 ) -> None:
     boards = Boards(3)
     one, two, three = boards.peers
-    boards.loses = lambda sender, receiver, message: isinstance(
-        message, FrontierShown | SignaturesShown
-    )
+    boards.loses = lambda sender, receiver, message: isinstance(message, SignaturesShown)
     boards.put(one, "a", 1)
     boards.write(one, Edit("default/a", "delete"))
     boards.part(two)
@@ -396,10 +378,6 @@ def test_a_frontier_is_synced_to_disk_before_it_is_announced(
     def look(peer: Peer, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:
         step = list(effects)
         for effect in step:
-            if isinstance(effect, Persist) and isinstance(effect.record, FrontierHeard):
-                synced.setdefault(effect.record.body, effect.sync)
-            if isinstance(effect, Send) and isinstance(effect.message, FrontierShown):
-                assert synced[effect.message.body]
             if isinstance(effect, Persist) and isinstance(effect.record, ProposalSigned):
                 synced[peer.peer] = effect.sync
             if isinstance(effect, Send) and isinstance(effect.message, SignaturesShown):

@@ -23,7 +23,7 @@ from protocols.blackboard.messages import (
     SignaturesShown,
 )
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.records import FrontierHeard, SpanPassed
+from protocols.blackboard.records import FrontierHeard, MemberAbsent, SpanPassed
 from protocols.blackboard.sync.proposals import ADOPTED_LIMIT, PROPOSAL_DOMAIN
 from protocols.blackboard.sync.statements import FRONTIER_DOMAIN
 from protocols.machine import SECOND_NS
@@ -271,21 +271,16 @@ def test_a_flood_of_proposals_is_not_forwarded():
     assert len(proposals(boards)) == ADOPTED_LIMIT
 
 
-def test_statements_are_dropped_with_the_finalisation_and_collection_goes_on(monkeypatch):
-    monkeypatch.setattr("tests.support.protocols.boards.NEWEST_VERSION", 14)
-    boards = Boards(3)
-    one = boards.peers[0]
-    boards.put(one, "b", 1)
-    boards.wait(5)
-    assert any(isinstance(it, FrontierHeard) for it in one.board.snapshot())
-    delete(boards, one)
+def test_a_statement_in_an_older_journal_tells_since_when_its_author_is_absent():
+    boards = Boards(2)
+    one, two = boards.peers
+    journal = list(one.board.snapshot())
     for peer in boards.peers:
-        peer.version.number = 15
-    one.restart(boards.now)
-    boards.meet(*boards.peers)
-    boards.wait(5)
-    assert tombstones(boards.peers) == [0] * 3
-    assert not any(isinstance(it, FrontierHeard) for it in one.board.snapshot())
+        body = encode(Frontier(peer.peer, 1, (), (), bytes(16)))
+        journal.append(FrontierHeard(body, peer.keyring.sign(FRONTIER_DOMAIN, body), 7))
+    one.restart(boards.now, [*map(encode, journal)])
+    kept = [it for it in one.board.snapshot() if isinstance(it, FrontierHeard | MemberAbsent)]
+    assert kept == [MemberAbsent(two.peer, 7)]
 
 
 def asked_for_statements(boards):

@@ -5,7 +5,7 @@ import pytest
 
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import PeerReset
-from protocols.blackboard.log import chains, retirement
+from protocols.blackboard.log import retirement
 from protocols.blackboard.log.ops import Op
 from protocols.blackboard.log.retirement import name_of
 from protocols.blackboard.log.segments import NO_HEADER, write_segment
@@ -22,9 +22,7 @@ from protocols.blackboard.records import FloorRaised
 from protocols.blackboard.storage.rows import SPACE
 from protocols.blackboard.storage.tables import SUMMARY
 from protocols.blackboard.sync import anti_entropy, retired_lists
-from protocols.errors import Refused
 from protocols.signals import AwaitVector, VectorAwaited
-from protocols.versions import NEWEST_VERSION, OLDEST_VERSION
 from protocols.wire import encode
 from tests.support.protocols.board_lines import in_a_line
 from tests.support.protocols.boards import QUICK, Boards, told
@@ -78,25 +76,6 @@ def say(boards, sender, receiver, message):
     effects = receiver.board.receive(sender.peer, sender.peer, message, boards.now)
     receiver.board.check()
     return [reply for _, reply in receiver.absorb(effects)]
-
-
-def test_a_mesh_writes_on_past_the_chains_that_a_vector_can_list_once_it_is_finalised(monkeypatch):
-    monkeypatch.setattr(chains, "CHAINS_LIMIT", 8)
-    boards = Boards(3, RETIRING)
-    one = boards.peers[0]
-    for peer in boards.peers:
-        peer.version.number = OLDEST_VERSION
-    write_in_new_chains(boards, one, 7, key="old")
-    assert (len(one.board.digest().vector), one.board.digest().retired) == (7, ())
-    reboot(boards, one)
-    with pytest.raises(Refused, match=r"OverQuota.*7 generations.*mesh upgrade finalize"):
-        boards.put(one, "refused", 1)
-    for peer in boards.peers:
-        peer.version.number = NEWEST_VERSION
-    write_in_new_chains(boards, one, 20)
-    for peer in boards.peers:
-        assert values(boards, peer, 7, "old") + values(boards, peer, 20) == [*range(7), *range(20)]
-        assert len(peer.board.digest().vector) == 1
 
 
 @MESHES
@@ -334,13 +313,6 @@ def test_only_a_few_distant_members_vectors_wait_and_they_displace_no_neighbours
     assert say(boards, others[2], one, RetiredShown((lists[others[2]],))) == []
     (pull,) = say(boards, others[0], one, RetiredShown((lists[others[0]],)))
     assert isinstance(pull, AskDelta)
-
-
-def test_a_mesh_of_the_last_version_asks_for_no_list():
-    boards = Boards(2, RETIRING)
-    one, liar = boards.peers
-    one.version.number = OLDEST_VERSION
-    assert say(boards, liar, one, naming(liar, b"nothing")) == []
 
 
 @pytest.mark.parametrize("has_credential", [True, False])

@@ -143,15 +143,13 @@ def test_a_step_that_is_repeated_beyond_a_split_loses_to_an_edit_of_its_first_tr
     assert [len(peer.board.replica) for peer in boards.peers] == [wanted is not None] * 2
 
 
-@pytest.mark.parametrize(("version", "is_told_apart"), [(14, False), (15, True)])
-def test_only_a_finalised_mesh_tells_a_try_from_an_inherited_mark(version, is_told_apart):
+def test_a_try_is_told_from_an_inherited_mark():
     boards = Boards(1)
     (peer,) = boards.peers
-    peer.version.number = version
     boards.write(peer, OLD, step=b"one")
     boards.write(peer, OLD, NEW, step=b"two")
     ((op, _),) = peer.board.replica.live()
-    assert op.earlier == (Turn(b"two", 0, not is_told_apart), Turn(b"one", 0, True))
+    assert op.earlier == (Turn(b"two", 0, False), Turn(b"one", 0, True))
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])

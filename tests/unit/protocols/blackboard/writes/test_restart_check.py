@@ -116,14 +116,10 @@ def test_a_copy_from_the_first_moments_of_a_start_still_names_the_recipients():
     assert told(one, GenerationBegun)
 
 
-@pytest.mark.parametrize("why", ["no epoch", "version 14"])
-def test_without_a_record_of_the_recipients_every_remembered_peer_must_answer(why):
+def test_without_a_record_of_the_recipients_every_remembered_peer_must_answer():
     boards = Boards(3)
     one, two, gone = boards.peers
-    if why == "no epoch":
-        one.disk_epoch = 0
-    else:
-        one.version.number = 14
+    one.disk_epoch = 0
     restart(boards, one, two, gone)
     boards.put(one, "a", 1)
     restart(boards, one, two, gone)
