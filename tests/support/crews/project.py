@@ -11,6 +11,8 @@ import sys
 import tempfile
 import time
 
+from tests.support.processes import fork_server
+
 MESH = (sys.executable, "-m", "mesh.cli")
 PATIENCE_S = 240
 WRITES = 'cat > /dev/null; echo "$MESH_ITEM" > "$MESH_ITEM.txt"; echo "Wrote $MESH_ITEM."'
@@ -34,7 +36,7 @@ class Run:
         number = len(project.started)
         self._out, self._err = (project.home / f"run-{number}.{end}" for end in ("out", "err"))
         with self._out.open("wb") as out, self._err.open("wb") as err:
-            self.process = subprocess.Popen(
+            self.process = fork_server.Popen(
                 [*project.launcher, *project.command, "crew", *words], cwd=project.top,
                 env=project.env, stdin=subprocess.DEVNULL, stdout=out, stderr=err,
             )  # fmt: skip
@@ -175,14 +177,7 @@ class Project:
         return self.start("revise", *words).ends(status)
 
     def mesh(self, *words):
-        ran = subprocess.run(
-            [*MESH, *words],
-            cwd=self.home,
-            env=self.env,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        ran = fork_server.run([*MESH, *words], cwd=self.home, env=self.env)
         assert ran.returncode == 0, ran.stdout + ran.stderr
         return ran.stdout
 

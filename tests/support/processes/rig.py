@@ -23,6 +23,7 @@ from mesh.runtime.process.serve_file import Serving, command
 from mesh.storage.folder import MeshFolder
 from mesh.storage.founding import FoundingSettings
 from tests.support.paths import ROOT
+from tests.support.processes import fork_server
 
 AGENTS = ROOT / "tests/support/agents"
 CREW = str(AGENTS / "crew.py")
@@ -85,8 +86,13 @@ class LocalMesh:
         runs = launcher.running(self.folder)
         missing = [name for name in self.names() if name not in runs]
         if missing:
-            launcher.start(self.folder, missing)
+            self.start(missing)
         self.converge(missing)
+
+    def start(self, names: Sequence[str]) -> dict[str, int]:
+        """Starts these peers, and returns their pids without waiting until they see each other."""
+        with fork_server.forking():
+            return launcher.start(self.folder, names)
 
     def converge(self, started: Sequence[str] = ()) -> None:
         """Waits until all running peers see each other and their skills."""
@@ -228,7 +234,7 @@ def start_cli(
 ) -> "subprocess.Popen[str]":
     """Starts ``mesh WORDS``, perhaps inside a network namespace that has a name."""
     apart = ["nsenter", f"--net=/run/netns/{inside}"] if inside else []
-    return subprocess.Popen(
+    return fork_server.Popen(
         [*apart, sys.executable, "-m", "mesh.cli", *words],
         cwd=cwd,
         env={**os.environ, **(environ or {})},
@@ -241,7 +247,7 @@ def start_cli(
 
 def start_serving(mesh: LocalMesh, name: str, serving: Serving) -> "subprocess.Popen[str]":
     """Starts a peer in the foreground; returns once it is up."""
-    process = subprocess.Popen(
+    process = fork_server.Popen(
         command(mesh.path, name, msgspec.structs.replace(serving, in_foreground=True)),
         cwd=ROOT,
         stdout=subprocess.PIPE,

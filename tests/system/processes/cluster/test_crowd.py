@@ -86,7 +86,7 @@ def test_the_swarm_is_right_on_a_hundred_peers_while_ten_are_replaced(tmp_path, 
                     mesh.kill(victim)
             killed |= struck
             launcher.prepare(mesh.path, 100 + len(killed), SWARM)
-            launcher.start(mesh.folder, mesh.names()[-len(struck) :])
+            mesh.start(mesh.names()[-len(struck) :])
             until(have_healed, "the partitions to heal", SLOW_S)
         until(lambda: len(verdicts()) == 200, "all verdicts", SLOW_S)
         assert verdicts() == {f"verdicts/{n}": VERDICTS[it] for n, it in enumerate(incidents)}

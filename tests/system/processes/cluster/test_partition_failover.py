@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.runtime.process import launcher
 from tests.support.processes.keepers import (
     KEPT,
     TAKEN_S,
@@ -121,7 +120,7 @@ def test_a_workflow_goes_on_where_it_was_after_a_failover_and_the_death_of_all(
         five.signal(name, signal.SIGKILL)
     until(lambda: not any(map(five.pid, others)), "all to be gone")
     gate.touch()
-    launcher.start(five.folder, others)
+    five.start(others)
     assert len(until_ended(five.client, task)) == 4 * PAGES
     assert_pages_ran_once(path, 2 * PAGES)
 
@@ -161,14 +160,14 @@ def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
             until_kept(mesh.client, first)
             kill("peer-2", "peer-3")
             shutil.copytree(folder, tmp_path / "backup")
-            launcher.start(mesh.folder, ["peer-2"])
+            mesh.start(["peer-2"])
             mesh.converge(["peer-2"])
             task = client.options(key="after the backup").submit("numbered", **inputs).id
         kill("peer-1", "peer-2")
         shutil.copytree(tmp_path / "backup", folder, dirs_exist_ok=True)
-        launcher.start(mesh.folder, ["peer-2", "peer-3"])
+        mesh.start(["peer-2", "peer-3"])
         with pytest.raises(AssertionError, match="a leader"):
             until(lambda: row(mesh.client, first), "a leader", ELECTIONS_S)
-        launcher.start(mesh.folder, ["peer-1"])
+        mesh.start(["peer-1"])
         gate.touch()
         assert until_ended(mesh.client, task) == 7

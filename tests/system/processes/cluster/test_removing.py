@@ -7,7 +7,6 @@ import pytest
 
 from mesh.client import Refused
 from mesh.local.ipc.one_shot_request import ask
-from mesh.runtime.process import launcher
 from mesh.storage import authorities
 from protocols.credentials import decode_chain
 from protocols.identity import peer_of_text
@@ -154,7 +153,7 @@ def test_a_drain_that_waits_for_a_lost_peer_names_a_command_that_ends_the_wait(
 def test_the_only_peer_that_is_up_drains_only_if_it_is_the_last_one(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         mesh.cli("down")
-        launcher.start(mesh.folder, ["peer-1"])
+        mesh.start(["peer-1"])
         until(lambda: mesh.cli("peers", expect=None).rows[0]["state"] == "alive", "it to start")
         for verb in ("drain", "remove", "revoke"):
             assert "no majority: start" in mesh.cli(verb, "peer-1", expect=FAILED).err

@@ -63,7 +63,7 @@ def test_one_lost_for_good_is_replaced_and_others_are_removed(tmp_path: Path) ->
         lost = mesh.folder.peer("peer-4").id
         shutil.rmtree(mesh.folder.peer_folder("peer-4").path)
         launcher.prepare(mesh.path, 6, [JUDGES])
-        launcher.start(mesh.folder, ["peer-5", "peer-6"])
+        mesh.start(["peer-5", "peer-6"])
         until(lambda: mesh.state_of("peer-5", "peer-1") == "alive", "peer-5 to be seen")
         row = mesh.cli("electors", "replace", lost, "peer-5").row
         assert row["removed"] == [lost]
@@ -76,7 +76,7 @@ def test_one_lost_for_good_is_replaced_and_others_are_removed(tmp_path: Path) ->
         mesh.cli("electors", "remove", "peer-2")
         for name in ("peer-1", "peer-2", "peer-3", "peer-5", "peer-6"):
             mesh.kill(name)
-        launcher.start(mesh.folder, ["peer-1", "peer-2", "peer-3", "peer-5", "peer-6"])
+        mesh.start(["peer-1", "peer-2", "peer-3", "peer-5", "peer-6"])
         until(lambda: mesh.state_of("peer-6", "peer-1") == "alive", "all to be back")
         assert electors(mesh) == ["peer-1", "peer-3", "peer-5", "peer-6"]
         assert decided(mesh, "peer-2", "third") == electors(mesh)
@@ -129,7 +129,7 @@ def test_where_a_quorum_is_lost_for_good_others_take_over_with_the_log(tmp_path:
             "both to be dead",
         )
         launcher.prepare(mesh.path, 6, [JUDGES])
-        launcher.start(mesh.folder, ["peer-5", "peer-6"])
+        mesh.start(["peer-5", "peer-6"])
         until(lambda: mesh.state_of("peer-6", "peer-1") == "alive", "peer-6 to be seen")
         assert "include peer-" in mesh.cli("electors", "recover", "peer-5", expect=2).err
         row = mesh.cli("electors", "recover", "peer-1", "peer-2", "peer-5", "peer-6").row
@@ -145,7 +145,7 @@ def test_where_a_quorum_is_lost_for_good_others_take_over_with_the_log(tmp_path:
                           str(mesh.path / "root.pub"), "--json")  # fmt: skip
         assert json.loads(found.communicate()[0])["valid"] is True
         # Those that were lost come back, and see that others decide; nobody is blamed.
-        launcher.start(mesh.folder, ["peer-3", "peer-4"])
+        mesh.start(["peer-3", "peer-4"])
         mesh.converge()
         until(lambda: epoch_at(mesh, "peer-3") == 17, "peer-3 to hear who decides")
         assert decided(mesh, "peer-3", "late") == ["peer-1", "peer-2", "peer-5", "peer-6"]

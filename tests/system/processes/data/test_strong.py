@@ -117,7 +117,7 @@ def test_all_restarted_at_once_know_what_was_settled(four: LocalMesh) -> None:
 def test_a_peer_that_is_no_elector_has_things_settled_too(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 4) as mesh:
         launcher.prepare(mesh.path, 5, [])
-        launcher.start(mesh.folder, ["peer-5"])
+        mesh.start(["peer-5"])
         until(lambda: mesh.state_of("peer-5", "peer-1") == "alive", "peer-5 to be seen")
         with mesh.client("peer-5") as guest, mesh.client("peer-1") as elector:
             strong = guest.board.strong

@@ -10,7 +10,6 @@ import psutil
 import pytest
 
 from mesh import MeshError, Refused
-from mesh.runtime.process import launcher
 from tests.support.processes.rig import CREW, local_mesh, until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it needs prlimit")
@@ -70,7 +69,7 @@ def test_a_peer_without_any_descriptor_goes_on_and_recovers(tmp_path):
             for worker in mesh.workers("peer-1"):
                 worker.kill()
             mesh.kill("peer-2")
-            launcher.start(mesh.folder, ["peer-2"])
+            mesh.start(["peer-2"])
             with contextlib.suppress(MeshError):
                 client.tokens.create("ada", skills="*")
             assert not store.exists()

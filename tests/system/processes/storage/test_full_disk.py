@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.runtime.process import launcher
 from tests.support.paths import ROOT
 from tests.support.processes.rig import PATIENCE_S, RUNNING, LocalMesh, until, until_done
 from tests.system.processes.storage.filling import submit_until_it_breaks
@@ -30,7 +29,7 @@ def test_a_full_disk_stops_the_peer_and_loses_nothing_it_acknowledged(tmp_path: 
     )
     try:
         until(lambda: mesh.status("peer-1"), "the limited peer to start")
-        launcher.start(mesh.folder, ["peer-2"])
+        mesh.start(["peer-2"])
         mesh.converge()
         accepted = submit_until_it_breaks(mesh.socket("peer-1"))
         assert len(accepted) > 10

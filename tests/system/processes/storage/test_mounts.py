@@ -46,7 +46,7 @@ def test_a_disk_that_fills_stops_its_peer_and_keeps_what_was_acknowledged(mesh: 
     process = start_on_small_disk(place, "6m", command)
     try:
         until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
-        launcher.start(mesh.folder, ["peer-2"])
+        mesh.start(["peer-2"])
         mesh.converge()
         accepted = submit_until_it_breaks(mesh.socket("peer-1"))
         assert len(accepted) > 10
@@ -76,7 +76,7 @@ def test_a_peer_without_a_quota_refuses_new_tasks_before_its_disk_is_full(mesh: 
     process = start_on_small_disk(place, "200m", command)
     try:
         until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
-        launcher.start(mesh.folder, ["peer-2"])
+        mesh.start(["peer-2"])
         mesh.converge()
         with mesh.client("peer-1") as client:
             accepted, refused = submit_until_refused(client)
@@ -97,7 +97,7 @@ def test_a_drain_does_not_fill_the_disk_of_the_peer_that_stays(mesh: LocalMesh) 
     process = start_on_small_disk(place, "60m", python("-c", RUN_PEER, str(mesh.path), "peer-1"))
     try:
         until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
-        launcher.start(mesh.folder, ["peer-2"])
+        mesh.start(["peer-2"])
         mesh.converge()
         with mesh.client("peer-2") as client:
             for _ in range(64):

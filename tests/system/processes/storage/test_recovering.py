@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
 from mesh.storage.store.copied_folder import recover_copied_folder
 from mesh.storage.store.reader import StoreReader
@@ -137,7 +136,7 @@ def test_a_lost_majority_that_starts_after_a_recovery_runs_nothing_again(
         before = len(marks(ran))
         if is_survivor_late:
             mesh.kill("peer-3")
-            launcher.start(mesh.folder, lost)
+            mesh.start(lost)
             mesh.converge(lost)
             assert not any(row["leader"] for row in mesh.cli("partitions", expect=None).rows)
         mesh.up()
@@ -188,7 +187,7 @@ def test_a_peer_that_was_lost_in_a_full_restart_can_be_revoked(tmp_path: Path, i
         until_caught_up(mesh)
         mesh.kill_all()
         shutil.rmtree(mesh.folder.peer_folder("peer-3").path)
-        launcher.start(mesh.folder, ["peer-1", "peer-2"])
+        mesh.start(["peer-1", "peer-2"])
         assert_kept(mesh, tasks)
         if is_removed:
             mesh.cli("remove", "peer-3", "--force")
@@ -212,7 +211,7 @@ def test_a_damaged_retired_replica_is_named_and_its_peer_stays_up(tmp_path: Path
         place = mesh.folder.peer_folder("peer-1")
         damage_rows(place.store, 3)
         (place.path / "journal.stamp").unlink()
-        launcher.start(mesh.folder, ["peer-1"])
+        mesh.start(["peer-1"])
         mesh.converge(["peer-1"])
         pid = mesh.pid("peer-1")
         planned = mesh.cli("recover", "--dry-run").row
@@ -279,7 +278,7 @@ def test_a_recovery_names_the_separately_founded_peers_that_it_leaves_out(tmp_pa
         elsewhere = store.rename(tmp_path / "store")
         assert recover_copied_folder(mesh.folder)
         elsewhere.rename(store)
-        launcher.start(mesh.folder, mesh.names())
+        mesh.start(mesh.names())
         until(lambda: mesh.cli("peers", expect=None).rows[1]["state"] == "alive", "it to start")
         with mesh.client("peer-2") as client:
 

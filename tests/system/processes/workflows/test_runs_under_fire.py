@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 from mesh.client import Client, MeshError
-from mesh.runtime.process import launcher
 from tests.support.processes.rig import AGENTS, LocalMesh, local_mesh, until
 
 ROUNDS, EACH = 10, 20
@@ -62,7 +61,7 @@ def fire(mesh: LocalMesh, task: str, rng: random.Random) -> None:
 
     def start_again(name: str) -> None:
         until(lambda: not mesh.pid(name), f"{name} to be gone")
-        launcher.start(mesh.folder, [name])
+        mesh.start([name])
 
     until(lambda: seen(mesh, task).get("peer"), "the workflow to run")
     victim = seen(mesh, task).get("peer") or "peer-1"
