@@ -36,6 +36,7 @@ STARTING_S = 120.0
 STOP_S = 4.0
 GONE_S = 5.0
 POLL_S = 0.01
+SLOWEST_POLL_S = 0.05
 LOG_TAIL_BYTES = 3000
 
 RUNNING: list["LocalMesh"] = []
@@ -289,15 +290,16 @@ def local_mesh(path: Path, count: int, agents: Sequence[str] = (), replicas: int
 
 
 def until(holds: Callable[[], object], what: str, within_s: float = PATIENCE_S) -> None:
-    """Polls until something holds.
+    """Polls until something holds, and less often as time passes, because each look costs time.
 
     Raises:
         AssertionError: it did not within the time; says what was awaited.
     """
-    ends = time.monotonic() + within_s
+    began = time.monotonic()
     while not holds():
-        assert time.monotonic() < ends, f"waited {within_s:g} s for {what}"
-        time.sleep(POLL_S)
+        waited_s = time.monotonic() - began
+        assert waited_s < within_s, f"waited {within_s:g} s for {what}"
+        time.sleep(min(max(POLL_S, waited_s / 10), SLOWEST_POLL_S))
 
 
 def until_done(client: Client, task: str) -> dict[str, Any]:
