@@ -2,8 +2,8 @@
 
 `Popen` is `subprocess.Popen`, except that it asks a fork server for the programs in `PROGRAMS`. The
 fork takes over the caller's environment, folder, umask, limits, signal settings and descriptors,
-shows the same command line, and runs the module as ``__main__``. It asks the servers too, if it
-starts one of those programs itself, as `mesh up` does.
+shows the same command line, and runs the module as ``__main__``. A forked command asks the servers
+too, if it starts one of those programs itself, as `mesh up` does.
 
 A new interpreter is started wherever a fork could behave differently:
 
@@ -440,11 +440,12 @@ def _main() -> None:
         turn = os.getpid() % len(each)
         each[:] = each[turn:] + each[:turn]
     _addresses.update(addresses)
-    subprocess.Popen = Popen
     module, *arguments = words[words.index("-m") + 1 :]
     sys.orig_argv, sys.argv = words, ["-m", *arguments]
-    if module != "mesh.cli":
-        sys.modules.pop(module, None)
+    if kind == "commands":
+        subprocess.Popen = Popen
+    else:
+        sys.modules.pop(module, None)  # A new interpreter has it only as `__main__`.
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 
 

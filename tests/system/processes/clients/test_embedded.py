@@ -21,6 +21,7 @@ import mesh
 from mesh import Agent, Context
 from mesh.local.ipc.discovery import is_running, read_mesh, running_pid
 from mesh.local.ownership import Ownership
+from tests.support.processes import fork_server
 from tests.support.processes.rig import PATIENCE_S, until
 
 SHOP = """
@@ -90,6 +91,13 @@ def echoing(name="echoer", loop="asyncio"):
         return await ctx.call("echo", text=text)
 
     return agent
+
+
+@pytest.fixture(scope="module", autouse=True)
+def forking():
+    """This process's meshes are forked from a warm server. Scripts start new interpreters."""
+    with fork_server.forking():
+        yield
 
 
 @pytest.fixture

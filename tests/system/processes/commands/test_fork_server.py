@@ -155,10 +155,10 @@ def test_a_restarted_peer_has_the_new_surroundings_and_other_random_values(tmp_p
     (tmp_path / "witness.py").write_text(AGENT)
     with local_mesh(tmp_path, 1, [str(tmp_path / "witness.py")]) as mesh:
         before = mesh.cli("call", "look").row["result"]
-        server = psutil.Process(mesh.pid("peer-1")).parent()
-        assert fork_server.__file__ in server.cmdline()
+        peer = psutil.Process(mesh.pid("peer-1"))
+        assert fork_server.__file__ in peer.parent().cmdline()
         mesh.kill("peer-1")
-        until(lambda: not server.children(), "the server to reap the peer and its worker")
+        until(lambda: not peer.is_running(), "the server to reap the peer")
         monkeypatch.setenv("COLOUR", "green")
         monkeypatch.chdir(tmp_path)
         mesh.up()
