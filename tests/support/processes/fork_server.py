@@ -62,9 +62,12 @@ FRESH = (
     "tests/system/deploy/",
     "tests/system/processes/cluster/test_joint_start.py",
     "tests/system/processes/cluster/test_starting.py",
+    "tests/system/processes/workers/test_forked_workers.py",
+    "tests/unit/mesh/cli/test_footprint.py",
+    "tests/unit/mesh/packages/",
     "tests/verification/torture/",
 )
-"""The tests of starts and upgrades, and measurements."""
+"""The tests of starts, imports and upgrades, and measurements."""
 READ_AT_START = (
     "PYTHON", "_PYTHON", "LD_", "LC_", "LANG", "TZ", "HOME", "MALLOC_", "GLIBC_", "OPENSSL_",
     "CRYPTOGRAPHY_", "COVERAGE_", "SETUPTOOLS_", "MSGPACK_", "PYZMQ_", "TYPER_", "_TYPER_",
