@@ -192,6 +192,9 @@ class Peer:
         self.boot = 0
         self.records: list[bytes] = []
         self.machine: Tasks | None = None
+        self.deadline: int | None = None
+        self.is_deadline_known = False
+        """Whether `deadline` is still that of the tasks machine, which is costly to ask."""
         self.store = SimulatedStore(random.Random(mesh.rng.random()))
         self.partitions: Any = None
         self.leads: set[int] = set()
@@ -218,6 +221,7 @@ class Peer:
     @property
     def tasks(self) -> Tasks:
         assert self.machine is not None, f"{self.name} is down"
+        self.is_deadline_known = False  # Whoever gets the machine may change it.
         return self.machine
 
     def seen(self, kind: type[Any]) -> list[Any]:
@@ -369,6 +373,7 @@ class Mesh:
 
     def run(self, duration_ns: int = SECOND_NS) -> None:
         end = self.now + duration_ns
+        self._forget_deadlines()
         while True:
             due = self._next()
             if due is None or due > end:
@@ -379,6 +384,7 @@ class Mesh:
 
     def run_until(self, condition: Callable[[], bool], limit_ns: int = 120 * SECOND_NS) -> None:
         end = self.now + limit_ns
+        self._forget_deadlines()
         while not condition():
             due = self._next()
             assert due is not None, "it never came about"
@@ -388,16 +394,26 @@ class Mesh:
 
     def settle(self, limit_ns: int = 600 * SECOND_NS) -> None:
         """Runs until no live leader has undecided tasks."""
-        self.run_until(lambda: not any(peer.tasks.kept_undecided for peer in self.up()), limit_ns)
+        self.run_until(lambda: not any(it.machine.kept_undecided for it in self.up()), limit_ns)
 
     def outlast_retention(self) -> None:
         """Skip to when the tasks that have ended are deleted. Until then they need a timer."""
         self.now += self.parameters.runs_age_ns
         self.run(self.parameters.resident_ns + 15 * SECOND_NS)  # The jump may cause elections.
 
+    def _forget_deadlines(self) -> None:
+        """The test may have changed a machine that it got before the last run."""
+        for peer in self.peers.values():
+            peer.is_deadline_known = False
+
     def _next(self) -> int | None:
-        dues = [each.deadline() for peer in self._awake() for each in (peer.tasks, peer.partitions)]
-        dues += [self._heap[0][0]] if self._heap else []
+        dues: list[int | None] = [self._heap[0][0]] if self._heap else []
+        if dues and dues[0] <= self.now:
+            return dues[0]  # It comes before any wake, and no time passes.
+        for peer in self._awake():
+            if not peer.is_deadline_known:
+                peer.deadline, peer.is_deadline_known = peer.machine.deadline(), True
+            dues += (peer.deadline, peer.partitions.deadline())
         return min([due for due in dues if due is not None], default=None)
 
     def _step(self) -> None:
@@ -408,7 +424,7 @@ class Mesh:
 
     def _wake_peers(self) -> None:
         for peer in self._awake():
-            for name, machine in ((TASKS, peer.tasks), (PARTITIONS, peer.partitions)):
+            for name, machine in ((TASKS, peer.machine), (PARTITIONS, peer.partitions)):
                 due = machine.deadline()
                 if due is not None and due <= self.now:
                     self._step_of(peer, name, machine.wake(self.clock()))
@@ -417,7 +433,7 @@ class Mesh:
         return [peer for peer in self.peers.values() if peer.machine is not None]
 
     def _awake(self) -> list[Peer]:
-        return [peer for peer in self.up() if peer.postponed is None]
+        return [it for it in self.peers.values() if it.machine is not None and it.postponed is None]
 
     # Peers.
 
@@ -747,7 +763,8 @@ class Mesh:
 
     def _step_of(self, peer: Peer, name: str, effects: tuple[Effect, ...]) -> tuple[Effect, ...]:
         """Pass events between the two machines until both are done, then carry out the effects."""
-        machines = {TASKS: peer.tasks, PARTITIONS: peer.partitions}
+        assert peer.machine is not None, f"{peer.name} is down"
+        machines = {TASKS: peer.machine, PARTITIONS: peer.partitions}
         is_instant = peer is self.only_holder
         queue: deque[tuple[str, msgspec.Struct]] = deque()
         outward: list[Effect] = []
@@ -787,6 +804,7 @@ class Mesh:
                 effects = machines[name].submit(given, self.clock())
         peer.partitions.check()
         if has_tasks_stepped:
+            peer.is_deadline_known = False
             peer.tasks.check()
         self._carry_out(peer, tuple(outward))
         return tuple(of_tasks)
