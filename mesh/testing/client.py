@@ -242,17 +242,16 @@ class VirtualTransport:
 
     def due(self) -> Instant | None:
         """Returns the virtual time at which `pump` must be called next, or None."""
-        now = self._core.clock()
-        wanted = [at for at in (self._core.due(),) if at is not None]
         if self.is_closed or self._core.denial:
             return None
+        wanted = [] if (resubmission := self._core.due()) is None else [resubmission]
         if self._link is None:
             wanted.append(self._next_try)
         elif self._silent_since is not None:
             wanted.append(self._silent_since + PING_S + SILENCE_S)
         if not wanted:
             return None
-        return self._world.now + max(1, round((min(wanted) - now) * 1_000_000_000))
+        return self._world.now + max(1, round((min(wanted) - self._core.clock()) * 1_000_000_000))
 
     def pump(self) -> None:
         """Fails over if the connected peer is down or silent, and sends pending messages.
@@ -262,8 +261,12 @@ class VirtualTransport:
         """
         if self.is_closed or self._core.denial:
             return
-        now = self._core.clock()
         link = self._link
+        if link and link.peer.is_running and not link.is_broken and self._core.due() is None:
+            self._silent_since = None  # This is all that nearly every event leaves to do.
+            self._send()
+            return
+        now = self._core.clock()
         if link is None or link.peer.is_running or not self._core.is_busy:
             self._silent_since = None
         elif self._silent_since is None:
