@@ -6,11 +6,12 @@ such as clients and locks, stand for the outside world, and so do the values of 
 
 import copy
 import gc
+import os
 import re
 import sys
 import sysconfig
 from collections import ChainMap, UserDict, UserList, deque
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from enum import Enum
 from functools import cached_property, lru_cache
 from inspect import iscoroutinefunction
@@ -22,6 +23,7 @@ from typing import Any, cast
 import msgspec
 
 from mesh.integrations.durable.attributes import attributes_of
+from mesh.packages import shared_names
 
 UNRECORDED = "__mesh_unrecorded__"
 """The class attribute that lists the attributes which a replay need not restore."""
@@ -38,13 +40,15 @@ _SERVICE_METHODS = frozenset({"__aenter__", "__enter__", "acquire", "close", "co
 _SERVICE_NAME = re.compile(r"(Cache|Client|Credentials?|Limiter|Logger|Mock|Pool|Tracer)$")
 _CACHED_FUNCTION = type(lru_cache(print))
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib")
+_OUR_FOLDERS = tuple(f"{Path(__file__).parents[4] / name}{os.sep}" for name in shared_names.NAMES)
+"""Those of our other packages. In a checkout, nothing else tells them from the application's."""
 
 
 class Objects:
     """Tells the application's objects from those of libraries.
 
     Attributes:
-        shared: the module and the name of each module variable, by the id of its value.
+        shared: the module of each module variable, by the id of its value.
         has_arrays: whether arrays and data frames may be written.
         is_left_out: says whether an object is only referred to, and its changes are ignored.
     """
@@ -55,14 +59,14 @@ class Objects:
         self._opaque: tuple[type, ...] = ()
         self._has_private_parts = False
         self._package = handler_module.partition(".")[0]
-        variables = {
-            (module, name): value
-            for module in filter(self.is_own, tuple(sys.modules))
-            for name, value in tuple(getattr(sys.modules.get(module), "__dict__", {}).items())
+        self._namespaces = dict(_namespaces_of(_own_modules(self._package, tuple(sys.modules))))
+        # Each attempt does this for the whole application, so it makes no container for a variable.
+        self.shared = {
+            id(value): module
+            for module, variables in self._namespaces.items()
+            for name, value in variables.items()
             if type(value) not in PLAIN and not name.startswith("__")
         }
-        self.shared = {id(value): names for names, value in variables.items()}
-        self._variables = variables
         self._is_data: dict[type, bool] = {}
 
     def without(self, is_left_out: Callable[[Any], bool]) -> "Objects":
@@ -84,13 +88,33 @@ class Objects:
         return objects
 
     @cached_property
-    def _shared_objects(self) -> dict[int, tuple[str, str]]:
-        variables = self._variables.items()
-        return {id(each): names for names, each in variables if type(each) not in CONTAINERS}
+    def _shared_objects(self) -> dict[int, str]:
+        containers = {
+            id(value)
+            for variables in self._namespaces.values()
+            for value in variables.values()
+            if type(value) in CONTAINERS
+        }
+        return {key: module for key, module in self.shared.items() if key not in containers}
+
+    def name_of(self, value: Any) -> tuple[str, str]:
+        """Returns the module and the name of the last variable that holds a `shared` value."""
+        module = self.shared[id(value)]
+        names = [name for name, each in self._variables_of(module).items() if each is value]
+        return module, names[-1]
+
+    def _variables_of(self, module: str) -> dict[str, Any]:
+        return {
+            name: value
+            for name, value in self._namespaces.get(module, {}).items()
+            if type(value) not in PLAIN and not name.startswith("__")
+        }
 
     def variable(self, module: str, name: str) -> Any:
         """Returns the value of one of the application's module variables."""
-        return self._variables[module, name]
+        if name not in (variables := self._variables_of(module)):
+            raise KeyError((module, name))
+        return variables[name]
 
     def lasting(self, contexts: Iterable[Any]) -> dict[int, Any]:
         """Returns by id what module variables, classes and cached functions keep for all runs.
@@ -98,7 +122,7 @@ class Objects:
         A handler may enter its new context in a registry, so `contexts` do not count there.
         """
         found, own = dict[int, Any](), {*map(id, contexts)}
-        queue = deque(self._variables.values())
+        queue = deque(it for each in self._namespaces for it in self._variables_of(each).values())
         while queue and len(found) < LASTING_LIMIT:
             if id(value := queue.popleft()) in found:
                 continue
@@ -152,8 +176,26 @@ class Objects:
 
     def is_own(self, module: str) -> bool:
         """Returns whether a module is the application's, and not a library's."""
-        package = module.partition(".")[0]
-        return package != "mesh" and (package == self._package or not _is_installed(package))
+        return _is_own(self._package, module)
+
+
+def _is_own(handler_package: str, module: str) -> bool:
+    package = module.partition(".")[0]
+    return package != "mesh" and (package == handler_package or not _is_installed(package))
+
+
+@lru_cache(maxsize=8)
+def _own_modules(handler_package: str, modules: tuple[str, ...]) -> tuple[str, ...]:
+    """The frameworks import thousands of modules, which seldom change between two attempts."""
+    return tuple(each for each in modules if _is_own(handler_package, each))
+
+
+def _namespaces_of(modules: Iterable[str]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields the name of each module that is not ours, with a copy of its variables."""
+    for module in modules:
+        variables = getattr(sys.modules.get(module), "__dict__", {})
+        if not str(variables.get("__file__")).startswith(_OUR_FOLDERS):
+            yield module, variables.copy()
 
 
 def is_service(value: Any) -> bool:

@@ -55,7 +55,7 @@ class Writer:
         if id(value) in self._paths:
             return ["at", *self._paths[id(value)]]
         if id(value) in self._objects.shared:
-            return ["variable", *self._objects.shared[id(value)]]
+            return ["variable", *self._objects.name_of(value)]
         if id(value) in self.numbers:
             return ["again", self.numbers[id(value)]]
         return self._new(value, lambda each: self.write(each, depth + 1))

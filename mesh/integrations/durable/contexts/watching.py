@@ -389,8 +389,8 @@ class Watch:
         return old.written(allowed, refuse)
 
     def _objection(self, edit: Edit, raw: memoryview, size: int) -> str:
-        if self._objects and (names := self._objects.shared.get(id(self._roots[edit.path[0]]))):
-            return f"all runs share the module variable {names[1]}"
+        if self._objects and id(root := self._roots[edit.path[0]]) in self._objects.shared:
+            return f"all runs share the module variable {self._objects.name_of(root)[1]}"
         if _STRAY in edit.path[0]:
             return "a subgraph has a context of its own, so make that a part of the run's context"
         if found := redactor.found_in(raw, but_inputs=True):
