@@ -13,6 +13,7 @@ from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state import head_starts
+from tests.support.local_mesh.tables import table_of_rules
 
 ONE_DOLLAR = {"usd": 1}
 ASKING = {"usd": 1, "ask": True}
@@ -121,11 +122,12 @@ def test_only_a_principal_takes_the_cost_over(terms, payments, billed):
         assert (len(paid), mesh.client.task(run.id)["spent"]["usd"]) == (payments, billed)
 
 
+@table_of_rules
 @pytest.mark.parametrize(("answer", "payments"), [("yes", 4), ("no", 2)])
 @pytest.mark.parametrize("run", ["ended", "open", "ends while asking", "ends after the answer"])
-def test_one_question_is_asked_for_a_budget_that_asks(run, answer, payments):
+def test_one_question_is_asked_for_a_budget_that_asks(run, answer, payments, peers):
     stays = {"ended": 0, "open": 600, "ends while asking": 10, "ends after the answer": 41}[run]
-    local, paid, _ = desk()
+    local, paid, _ = desk(peers)
     with local as mesh:
         mesh.client.options(budget=ASKING).submit("plan", stays=stays)
         mesh.run(40)

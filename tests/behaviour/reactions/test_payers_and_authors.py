@@ -7,6 +7,7 @@ import pytest
 from mesh import Agent, Bid, Context, Parts
 from mesh.agent import current_context
 from mesh.testing import LocalMesh
+from tests.support.local_mesh.tables import table_of_rules
 from tests.support.local_mesh.token_mesh import TokenMesh
 from tests.support.local_mesh.watchers import deploy
 
@@ -95,14 +96,15 @@ def order(mesh, how, name, usd):
     mesh.run(1)
 
 
+@table_of_rules
 @pytest.mark.parametrize("names", [("ada", "bob"), ("ada", "bob", "cy")], ids=["time", "size"])
 @pytest.mark.parametrize(
     ("usd", "terms"),
     [(None, {}), (5, {"budget": {"usd": 9}}), (5, {"principal": "house"})],
 )
-def test_a_batch_of_several_owners_is_its_reactions_own_cost(names, usd, terms):
+def test_a_batch_of_several_owners_is_its_reactions_own_cost(names, usd, terms, peers):
     agent, sent = mailer(**terms)
-    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
+    with LocalMesh(peers=peers, agents=agent, seed=1) as mesh:
         for name in names:
             order(mesh, "token", name, usd)
         mesh.run(120)

@@ -10,6 +10,7 @@ from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.parameters import TaskParameters
 from tests.support.local_mesh.agents import diary
+from tests.support.local_mesh.tables import table_of_rules
 from tests.support.local_mesh.workflow_rig import (
     do,
     do_if_repaired,
@@ -146,8 +147,8 @@ async def passes_on(ctx: Context) -> None:
 
 
 @pytest.fixture
-def mesh():
-    with local_mesh([agent], 3, tasks=NO_MEMORY) as made:
+def mesh(peers):
+    with local_mesh([agent], peers, tasks=NO_MEMORY) as made:
         yield made
 
 
@@ -201,6 +202,7 @@ def test_work_that_a_run_has_kept_for_good_is_never_undone(mesh, how):
     assert cancel(mesh, forked) == ["c1"]
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     ("shape", "place"),
     [
@@ -218,6 +220,7 @@ def test_each_run_undoes_its_own_work_however_it_registers_the_undo_steps(mesh, 
     assert sorted(cancel(mesh, original)) == ["a0", "b0"]
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     ("how", "by_fork", "by_original", "is_in_doubt"),
     [
@@ -239,6 +242,7 @@ def test_an_undo_step_that_may_be_for_shared_work_runs_once(
     assert ("undo it by hand" in ended(mesh, forked)["warnings"][0]) == is_in_doubt
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     ("undoes", "place", "by_fork", "is_in_doubt"),
     [

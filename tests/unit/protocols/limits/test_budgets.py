@@ -6,6 +6,7 @@ from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
 from protocols.limits.money import balances, principals
 from protocols.limits.money.budgets import Budgets
+from tests.support.local_mesh.tables import table_of_rules
 
 agent = Agent("spenders")
 paid = []
@@ -103,9 +104,9 @@ async def branches(ctx: Context, count: int, takes: float) -> None:
 
 
 @pytest.fixture
-def mesh():
+def mesh(peers):
     paid.clear()
-    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
+    with LocalMesh(peers=peers, agents=agent, seed=1) as mesh:
         yield mesh
 
 
@@ -236,6 +237,7 @@ def test_a_principals_runs_share_one_budget_at_all_peers_until_it_is_reset(mesh)
     assert clients[1].call(think, most=1000, used=1) == 1
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     ("budget", "said"),
     [

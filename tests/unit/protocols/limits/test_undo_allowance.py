@@ -7,6 +7,7 @@ import pytest
 from mesh import Agent, Context, NoRetry
 from protocols.tasks.bounds import UNDO_LEAST
 from tests.support.local_mesh.agents import diary
+from tests.support.local_mesh.tables import table_of_rules
 from tests.support.local_mesh.workflow_rig import do, effects, ended, local_mesh, restart_all
 
 agent = Agent("undoing")
@@ -108,9 +109,9 @@ async def undoes_slowly(ctx: Context) -> None:
 
 
 @pytest.fixture
-def mesh():
+def mesh(peers):
     diary.clear()
-    with local_mesh([agent], 3) as made:
+    with local_mesh([agent], peers) as made:
         yield made
 
 
@@ -129,6 +130,7 @@ def test_an_undo_step_runs_beyond_the_budget_and_is_charged(mesh, by, principal)
     assert mesh.client.budget("acme")["spent"]["tokens"] == (60 if principal else 0)
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     "limit",
     [

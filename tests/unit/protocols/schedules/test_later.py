@@ -7,6 +7,7 @@ import pytest
 from mesh import Agent, Context, Refused, TaskFailed
 from mesh.definitions.cron import next_after
 from mesh.testing import LocalMesh
+from tests.support.local_mesh.tables import table_of_rules
 
 agent = Agent("clock")
 EACH_10_S = "*/10 * * * * *"
@@ -19,8 +20,8 @@ async def tick(ctx: Context, text: str = "") -> float:
 
 
 @pytest.fixture
-def mesh():
-    with LocalMesh(peers=3, agents=agent, seed=6) as mesh:
+def mesh(peers):
+    with LocalMesh(peers=peers, agents=agent, seed=6) as mesh:
         yield mesh
 
 
@@ -47,6 +48,7 @@ def test_a_task_begins_at_the_time_that_it_was_given_or_at_once_where_that_is_ov
         here.options(at=now + 60, deadline=5).call(tick)
 
 
+@table_of_rules
 @pytest.mark.parametrize(
     ("options", "said"),
     [
