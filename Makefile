@@ -6,7 +6,7 @@ SHELL := /bin/sh
 BIN := .venv/bin
 STAMP := .venv/.ready
 DEMO_STAMP := .venv/.ready-for-demo
-# Use more workers than cores, because many tests wait. Each extra worker repeats all imports.
+# Use more processes than cores, because many tests wait.
 PYTEST_WORKERS ?= 3
 JOBS ?= 2
 DEMO_ARGS ?=
@@ -21,10 +21,10 @@ RELEASED_ARGS ?=
 TORTURE_ARGS ?=
 SWARMS_ARGS ?=
 SWEEP_ARGS ?=
-BASE ?= HEAD
 MESH_RIVALS ?= build/rivals
 EXPLORE_RUNS ?= 200
 QUICK_TESTS = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow"
+CHECK = $(BIN)/python -m tests.check --jobs $(PYTEST_WORKERS) $(CHECK_ARGS) $(PYTEST_ARGS)
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
 	--generate-hashes --allow-unsafe --strip-extras --no-emit-options
 
@@ -53,7 +53,7 @@ demo: ## run agents that audit a source tree, and kill a peer half-way
 	$(BIN)/mesh demo $(DEMO_ARGS)
 
 .PHONY: test
-test: $(STAMP) ## lint, and run the first tier of the tests, in under five minutes
+test: $(STAMP) ## lint, and run the first tier of the tests
 	@$(MAKE) --no-print-directory -k -j 2 first-tier lint
 
 .PHONY: first-tier
@@ -63,12 +63,12 @@ first-tier: $(STAMP)
 	$(QUICK_TESTS) --tier=1 -o testpaths=tests $(PYTEST_ARGS)
 
 .PHONY: test-more
-test-more: $(STAMP) ## run the second tier, which completes continuous integration
-	$(QUICK_TESTS) --tier=2 $(PYTEST_ARGS)
+test-more: $(STAMP) ## run what has not passed of the second tier; CHECK_ARGS=--help
+	@$(CHECK) --tier=2
 
-.PHONY: test-changed
-test-changed: $(STAMP) ## run the tests that the changes since BASE touch; the default is HEAD
-	@tests=$$($(BIN)/python -m tests.changed $(BASE)) && $(QUICK_TESTS) $$tests $(PYTEST_ARGS)
+.PHONY: protocols behaviour units peers
+protocols behaviour units peers: $(STAMP)
+	@$(CHECK) --tier=2 --only $@
 
 .PHONY: test-long
 test-long: $(STAMP) ## run the third tier, the seeds that once failed, and older releases live
@@ -77,18 +77,12 @@ test-long: $(STAMP) ## run the third tier, the seeds that once failed, and older
 		$(PYTEST_ARGS)
 
 .PHONY: durations
-durations: $(STAMP) ## record the durations that decide the tiers; PYTEST_ARGS may name folders
-	$(QUICK_TESTS) --record-durations $(PYTEST_ARGS)
-
-.PHONY: coverage
-coverage: $(STAMP) ## record what the tests execute, for the tiers and test-changed; a rerun resumes
-	$(QUICK_TESTS) -p tests.measuring --tier=1 --tier=2 $(PYTEST_ARGS) || [ $$? = 5 ]
-	$(BIN)/python -m tests.executed_lines
-	rm -r build/coverage
+durations: $(STAMP) ## record the modules' processor times; CHECK_ARGS="--only FOLDER" for one area
+	@$(CHECK) --record-durations
 
 .PHONY: check
 check: lint ## lint, then run every test, also the slow ones; a rerun resumes; CHECK_ARGS=--help
-	@$(BIN)/python -m tests.check --jobs $(PYTEST_WORKERS) $(CHECK_ARGS) $(PYTEST_ARGS)
+	@$(CHECK)
 
 .PHONY: browser
 browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed

@@ -14,10 +14,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler.loadscope import LoadScopeScheduling
 
-from tests import durations, executed
+from tests import tiers
 from tests.support.tree import name_of
 from tests.sweeps import sample_sweeps
-from tests.tiers import Tiers
 
 DEFAULT_SEED = 1
 SEED_LIMIT = 2**32
@@ -48,20 +47,18 @@ settings.load_profile("mesh")
 
 RUN_SEED = int(os.environ.get("MESH_SEED") or DEFAULT_SEED) % SEED_LIMIT
 os.environ["MESH_SEED"] = str(RUN_SEED)  # A `LocalMesh` without a seed would draw a random one.
-TIERS = pytest.StashKey[Tiers]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--tier", type=int, choices=(1, 2, 3), action="append", help="see tests/tiers.py"
     )
-    parser.addoption("--record-durations", action="store_true", help="see tests/durations.py")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """The first tier imports only the modules that it needs."""
     if config.getoption("tier", None) == [1] and collection_path.match("test_*.py"):
-        return not config.stash[TIERS].has_first_tier(name_of(collection_path.resolve()))
+        return name_of(collection_path.resolve()) not in tiers.listed().first
     return None
 
 
@@ -70,13 +67,6 @@ def pytest_configure(config: pytest.Config) -> None:
     """Hypothesis follows the run's seed unless it was given one of its own."""
     if getattr(config.option, "hypothesis_seed", None) is None:
         config.option.hypothesis_seed = str(RUN_SEED)
-    if config.getoption("tier", None):
-        lines = executed.recorded()
-        if config.pluginmanager.has_plugin("tests.measuring"):  # It judges the spare tests anew.
-            lines = lines._replace(spare=set())
-        config.stash[TIERS] = Tiers(durations.recorded(), lines, RUN_SEED)
-    if config.getoption("record_durations", False):
-        config.pluginmanager.register(durations.Recorder())
 
 
 class _Scheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types
@@ -98,8 +88,8 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScope
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Runs before pytest selects tests by their markers."""
     sample_sweeps(items, RUN_SEED)
-    if tiers := config.getoption("tier", None):
-        items[:] = config.stash[TIERS].select(items, tiers)
+    if wanted := config.getoption("tier", None):
+        items[:] = tiers.listed().select(items, wanted, RUN_SEED)
 
 
 def pytest_collection_finish() -> None:

@@ -1,110 +1,101 @@
-"""Records how long the tests take, in ``durations.json``, from which `tiers` are chosen.
+"""Measures each test module's processor time, with that of all processes that its tests start.
 
-`make durations` runs this plugin. It replaces the records of the modules that have run, and drops
-those of modules that are gone.
+`make durations` keeps the result in ``durations.json``, against which the parts' budgets are
+checked. Peers detach from whoever starts them, so pytest runs below this module as a program, which
+adopts them (``PR_SET_CHILD_SUBREAPER``). As a plugin, this module then adds up the time of that
+whole tree of processes. That needs Linux.
 """
 
+import contextlib
+import ctypes
 import json
+import os
+import sys
 from collections import defaultdict
-from functools import cache
 from pathlib import Path
-from typing import NamedTuple
 
+import psutil
 import pytest
 
 from tests.support.paths import ROOT
+from tests.tiers import TIER, function_of
 
 FILE = ROOT / "tests/durations.json"
-SCHEDULER_STATISTICS = Path("/proc/self/schedstat")
-LONG_S = 1.0
-"""A test function is recorded by name if all its cases together take at least this long."""
+PR_SET_CHILD_SUBREAPER = 36
 
 
-class Cases(NamedTuple):
-    """A number of test cases, and how long they take together."""
-
-    count: int
-    seconds: float
-
-    @property
-    def each_s(self):
-        return self.seconds / self.count
-
-
-class Module(NamedTuple):
-    """The durations of a test module. Its slowest set-up counts as `quick`, since it is shared."""
-
-    quick: Cases
-    long: dict[str, Cases]
-
-
-@cache
 def recorded():
-    """Return the durations of the modules that exist, by their paths."""
-    return {
-        path: Module(Cases(*tests.pop("")), {name: Cases(*each) for name, each in tests.items()})
-        for path, tests in json.loads(FILE.read_text()).items()
-        if (ROOT / path).exists()
-    }
+    """Return the seconds of each module's first and second tier, by its path."""
+    return json.loads(FILE.read_text())
 
 
-def function_of(nodeid):
-    """Return the module and the function of a test case."""
-    module, _, name = nodeid.partition("::")
-    return module, name.partition("[")[0]
+def record(measured):
+    """Replace the times of some modules, and drop those of modules that are gone."""
+    modules = sorted((recorded() | measured).items())
+    lines = [f"{json.dumps(path)}: {times}" for path, times in modules if (ROOT / path).exists()]
+    FILE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-def queued_s():
-    """How long this process has waited for a processor, so that a busy machine matters less."""
-    if not SCHEDULER_STATISTICS.exists():
-        return 0.0
-    return int(SCHEDULER_STATISTICS.read_text().split()[1]) / 1e9
+def measuring(pytest_command, file):
+    """Return a command that runs pytest, and writes the times of its modules to a file."""
+    plugin = ["-p", "tests.durations", f"--times-to={file}"]
+    return [sys.executable, "-m", "tests.durations", *pytest_command, *plugin]
 
 
-class Recorder:
-    """Times each phase of a test where it runs, and writes the file in the main process."""
+def pytest_addoption(parser):
+    parser.addoption("--times-to", metavar="FILE", required=True, help="see tests/durations.py")
 
-    def __init__(self):
-        self._queued_s = 0.0
-        self._reports = defaultdict(list)
 
-    def pytest_runtest_logstart(self):
-        self._queued_s = queued_s()
+def pytest_configure(config):
+    config.pluginmanager.register(_Stopwatch(Path(config.getoption("times_to"))))
+
+
+class _Stopwatch:
+    """Collecting a module counts for its second tier, and pytest's start for the first module."""
+
+    def __init__(self, file):
+        self._file, self._adopter = file, psutil.Process().parent()
+        self._times = defaultdict(lambda: [0.0, 0.0])
+        self._counted_s = 0.0
+
+    def _count_for(self, module, tier):
+        total_s = 0.0
+        for process in (self._adopter, *self._adopter.children(recursive=True)):
+            with contextlib.suppress(psutil.NoSuchProcess):
+                total_s += sum(process.cpu_times()[:4])  # Its own, and its ended children's.
+        self._times[module][tier - 1] += max(0.0, total_s - self._counted_s)
+        self._counted_s = max(total_s, self._counted_s)
+
+    def pytest_collectreport(self, report):
+        if Path(report.nodeid).match("test_*.py"):
+            self._count_for(report.nodeid, 2)
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self):
-        report = yield
-        before, self._queued_s = self._queued_s, queued_s()
-        report.seconds = max(0.0, report.duration - (self._queued_s - before))
-        return report
+    def pytest_runtest_protocol(self, item, nextitem):
+        result = yield
+        if nextitem is None or _place_of(nextitem) != _place_of(item):
+            self._count_for(*_place_of(item))
+        return result
 
-    def pytest_runtest_logreport(self, report):
-        self._reports[function_of(report.nodeid)[0]].append(report)
-
-    def pytest_sessionfinish(self, session):
-        if hasattr(session.config, "workerinput") or session.exitstatus > 1:
-            return
-        modules = recorded() | {path: summary(each) for path, each in self._reports.items()}
-        lines = [
-            f"{json.dumps(path)}: {json.dumps({'': each.quick, **each.long}, sort_keys=True)}"
-            for path, each in sorted(modules.items())
-        ]
-        FILE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    def pytest_sessionfinish(self, exitstatus):
+        if exitstatus != pytest.ExitCode.INTERRUPTED:
+            times = {path: [round(it, 1) for it in each] for path, each in self._times.items()}
+            self._file.write_text(json.dumps(times))
 
 
-def summary(reports):
-    """Return a module's durations. A skipped case counts like the others of its function."""
-    shared = max((each for each in reports if each.when == "setup"), key=lambda it: it.seconds)
-    functions = defaultdict(list)
-    for report in reports:
-        functions[function_of(report.nodeid)[1]].append(report)
-    quick, long = Cases(0, round(shared.seconds, 2)), {}
-    for name, phases in functions.items():
-        count = sum(each.when == "setup" for each in phases)
-        ran = max(1, count - sum(each.skipped for each in phases))
-        seconds = sum(each.seconds for each in phases if each is not shared) * count / ran
-        if seconds >= LONG_S:
-            long[name] = Cases(count, round(seconds, 1))
-        else:
-            quick = Cases(quick.count + count, round(quick.seconds + seconds, 3))
-    return Module(quick, long)
+def _place_of(item):
+    return function_of(item.nodeid)[0], item.stash[TIER]
+
+
+def adopt_orphans_of(command):
+    """Run a command, reap the processes that it leaves meanwhile, and return its status."""
+    if ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
+        sys.exit("The tests cannot be timed, because this system does not let us adopt orphans.")
+    child = os.posix_spawn(command[0], command, os.environ)
+    while (ended := os.wait())[0] != child:
+        pass
+    return os.waitstatus_to_exitcode(ended[1])
+
+
+if __name__ == "__main__":
+    sys.exit(adopt_orphans_of(sys.argv[1:]))

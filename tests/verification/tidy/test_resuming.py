@@ -1,11 +1,9 @@
-"""A long check goes on where it was stopped, and never counts a test that has not passed."""
+"""`make released` goes on where it was stopped, and never counts a test that has not passed."""
 
 import sys
 
 import pytest
 
-from tests import check
-from tests.support.paths import ROOT
 from tests.support.resuming import recorder
 from tests.support.resuming.progress import CannotRunError, Progress
 
@@ -54,9 +52,3 @@ def test_a_pytest_that_cannot_start_ends_nothing(tmp_path):
     with pytest.raises(CannotRunError, match="status 4"):
         Progress(tmp_path).run(["tests"], [sys.executable, "-c", "raise SystemExit(4)"])
     assert Progress(tmp_path).summary(["tests"])["left"] == ["tests"]
-
-
-def test_the_check_has_every_module_once():
-    paths = [ROOT / path for path in check.all_paths()]
-    for file in (*ROOT.glob("tests/**/test_*.py"), *ROOT.glob("docs/**/test_*.py")):
-        assert sum(each in paths for each in (file, *file.parents)) == 1, file

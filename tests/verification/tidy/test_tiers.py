@@ -1,132 +1,91 @@
-"""Which tests the tiers and `make test-changed` run, and what `.ci/run` reports."""
+"""Which tests the tiers and the parts run, what they may cost, and what `.ci/run` reports."""
 
+import re
 import subprocess
 from collections import Counter
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from tests import executed
-from tests.changed import touched
-from tests.durations import Cases, Module, recorded
-from tests.executed import Executed
-from tests.executed_lines import Function, first_tier, spare, union
+from tests.durations import recorded
+from tests.parts import FIRST_TIER_BUDGET_S, PARTS, area_of, areas_among, part_of
 from tests.support.paths import ROOT
 from tests.support.tree import modules
-from tests.tiers import ALWAYS_FIRST, ALWAYS_SECOND, Tiers, area_of
+from tests.tiers import Tiers, listed
+
+ALWAYS_FIRST = {"tests/system/docs/test_readme.py", "tests/verification/costs/test_budgets.py"}
+NEVER_THIRD = ("tests/compatibility/", "tests/verification/tidy/")
+
+
+def all_modules():
+    areas = areas_among(name for name, _ in modules("tests", "docs"))
+    return {module for each in areas.values() for module in each}
 
 
 def test_the_first_tier_covers_every_area_of_behaviour_and_every_package():
-    tiers = Tiers(recorded(), executed.recorded(), 1)
-    paths = [path for path, _ in modules("tests") if "/test_" in path]
-    wanted = {area_of(it) for it in paths if it.startswith(("tests/behaviour/", "tests/unit/"))}
-    covered = {area_of(path) for path in paths if tiers.has_first_tier(path)}
-    assert wanted - covered == set(), "run `make durations PYTEST_ARGS=FOLDER` for these"
-    assert all((ROOT / path).exists() for path in ALWAYS_FIRST)
+    wanted = [it for it in all_modules() if it.startswith(("tests/behaviour/", "tests/unit/"))]
+    missing = set(map(area_of, wanted)) - set(map(area_of, listed().first))
+    assert missing == set(), "list a quick module of each in tests/tiers.toml"
+    assert listed().first.keys() >= ALWAYS_FIRST
 
 
-def test_the_tests_that_stay_in_the_second_tier_exist():
-    assert set(ALWAYS_SECOND) <= {name for module in recorded().values() for name in module.long}
+def test_the_listed_tests_exist():
+    sources = dict(modules("tests", "docs"))
+    for tier in listed():
+        assert tier.keys() - sources.keys() == set(), "correct tests/tiers.toml"
+        for path, names in tier.items():
+            # A class may inherit its tests, so only its own name is looked for.
+            defined = set(re.findall(r"(?:def|class) (\w+)", sources[path]))
+            assert {name.partition("::")[0] for name in names} <= defined, path
 
 
-DURATIONS = {
-    "tests/unit/test_a.py": Module(Cases(50, 2.0), {"many": Cases(4, 3.0), "long": Cases(4, 90.0)}),
-    "tests/unit/test_b.py": Module(Cases(5, 2.0), {}),
-    "tests/unit/test_c.py": Module(Cases(0, 0.0), {"long": Cases(4, 90.0)}),
-    "tests/compatibility/test_d.py": Module(Cases(1, 0.1), {"long": Cases(4, 90.0)}),
-    "tests/behaviour/test_many.py": Module(Cases(50, 0.1), {}),
-    "tests/behaviour/test_wide.py": Module(Cases(1, 9.0), {}),
-}
-LINES = Executed({"tests/behaviour/test_wide.py"}, {"tests/behaviour/test_wide.py::spare"}, {})
+def test_no_check_of_compatibility_or_tidiness_is_in_the_third_tier():
+    assert [path for path in listed().third if path.startswith(NEVER_THIRD)] == []
+
+
+def test_every_module_has_a_recorded_processor_time():
+    areas = " ".join(sorted(set(map(area_of, all_modules() ^ recorded().keys()))))
+    assert not areas, f'run `make durations CHECK_ARGS="--only {areas}"`'
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_a_part_stays_within_its_budget(part):
+    seconds = sum(second for path, (_, second) in recorded().items() if part_of(path) == part)
+    assert 0 < seconds <= PARTS[part].budget_s, "make the tests of this part cheaper"
+
+
+def test_the_first_tier_stays_within_its_budget():
+    seconds = sum(first for first, _ in recorded().values())
+    assert 0 < seconds <= FIRST_TIER_BUDGET_S, "leave some of it to the second in tests/tiers.toml"
+
+
+def test_every_module_that_pytest_finds_is_in_the_part_of_its_area():
+    tops = [ROOT / "tests", ROOT / "docs"]
+    files = {str(file.relative_to(ROOT)) for top in tops for file in top.rglob("test_*.py")}
+    areas = areas_among(files)
+    assert sorted(module for each in areas.values() for module in each) == sorted(files)
+    assert [it for it in files if part_of(it) != part_of(area_of(it))] == []
+
+
+TIERS = Tiers(
+    {"test_a.py": ["longer"]}, {"test_a.py": {"many": 1, "longest": 0}, "test_b.py": {"many": 3}}
+)
 
 
 @pytest.mark.parametrize(
     ("test", "counts"),
     [
-        ("unit/test_a.py::quick", {1: 4}),
-        ("unit/test_a.py::many", {2: 2, 3: 2}),
-        ("unit/test_a.py::long", {3: 4}),
-        ("unit/test_b.py::quick", {2: 4}),
-        ("unit/test_c.py::long", {2: 1, 3: 3}),
-        ("compatibility/test_d.py::long", {2: 4}),
-        ("unit/test_new.py::any", {2: 4}),
-        ("behaviour/test_many.py::quick", {2: 4}),
-        ("behaviour/test_wide.py::quick", {1: 4}),
-        ("behaviour/test_wide.py::spare", {3: 4}),
+        ("test_a.py::quick", {1: 4}),
+        ("test_a.py::longer", {2: 4}),
+        ("test_a.py::many", {2: 1, 3: 3}),
+        ("test_a.py::longest", {3: 4}),
+        ("test_b.py::quick", {2: 4}),
+        ("test_b.py::many", {2: 3, 3: 1}),
+        ("test_new.py::longest", {2: 4}),
     ],
 )
 def test_each_case_has_one_tier(test, counts):
-    cases = [f"tests/{test}[{number}]" for number in range(4)]
-    assert Counter(Tiers(DURATIONS, LINES, 1).of_cases(cases).values()) == counts
-
-
-@given(st.lists(st.tuples(st.integers(0, 2), st.integers(0, 63), st.integers(1, 9), st.booleans())))
-def test_the_spare_tests_take_no_line_and_no_whole_module_with_them(rows):
-    functions = [Function(f"m{row[0]}::f{at}", *row[1:]) for at, row in enumerate(rows)]
-    found = spare(functions)
-    kept = [it for it in functions if it.name not in found]
-    assert union(it.lines for it in kept) == union(it.lines for it in functions)
-    assert {it.module for it in kept} == {it.module for it in functions}
-    assert all(it.may_be_spare for it in functions if it.name in found)
-
-
-def test_of_two_tests_with_the_same_lines_the_longer_is_spare():
-    functions = [Function("m::short", 0b11, 2.0, True), Function("m::long", 0b11, 9.0, True)]
-    assert spare(functions) == {"m::long"}
-
-
-def test_the_first_tier_takes_the_most_new_lines_per_second_and_some_of_each_area():
-    quick = {
-        "tests/unit/a/test_wide.py": (0b001111, 1.0),
-        "tests/unit/a/test_same.py": (0b000111, 1.0),
-        "tests/unit/a/test_rest.py": (0b110000, 1.0),
-        "tests/unit/b/test_cheap.py": (0, 3.0),
-        "tests/unit/b/test_costly.py": (0, 4.0),
-    }
-    assert names_of(first_tier(quick, 2.0)) == {"wide", "rest", "cheap"}
-
-
-def test_the_record_is_read_as_it_was_written(tmp_path):
-    record = LINES._replace(modules_by_file=RUN_BY | {"mesh/b.py": {"tests/test_b.py"}})
-    executed.write(record, tmp_path / "record.json")
-    assert executed.recorded(tmp_path / "record.json") == record
-
-
-def test_a_change_of_the_engine_selects_tests_of_behaviour():
-    found = executed.recorded().modules_by_file["protocols/tasks/lifecycle/outcomes.py"]
-    assert sum(path.startswith("tests/behaviour/") for path in found) > 100
-
-
-def names_of(paths):
-    return {path.rpartition("test_")[2][:-3] for path in paths}
-
-
-RUN_BY = {"mesh/store/shelf.py": {"tests/behaviour/test_other.py", "tests/test_deleted.py"}}
-SOURCES = {
-    "mesh/store/shelf.py": "from mesh.sizes import LARGE",
-    "tests/support/rig.py": "from mesh.shop import (\n    till,\n)",
-    "tests/system/test_rig.py": "from tests.support.rig import Rig",
-    "tests/system/test_file.py": 'AGENT = AGENTS / "crew.py"',
-    "tests/unit/mesh/shop/test_unit.py": "",
-    "tests/behaviour/test_till.py": "",
-    "tests/behaviour/test_other.py": "import mesh.other",
-}
-
-
-@pytest.mark.parametrize(
-    ("changed", "names"),
-    [
-        ("mesh/shop/till.py", {"rig", "unit", "till"}),
-        ("mesh/store/shelf.py", {"other"}),
-        ("mesh/sizes.py", {"other"}),
-        ("tests/support/agents/crew.py", {"file"}),
-        ("tests/system/conftest.py", {"rig", "file"}),
-        ("tests/behaviour/test_other.py", {"other"}),
-    ],
-)
-def test_a_change_selects_the_tests_that_it_touches(changed, names):
-    assert names_of(touched([changed], SOURCES, RUN_BY)) == names
+    cases = [f"{test}[{number}]" for number in range(4)]
+    assert Counter(TIERS.of_cases(cases, 1).values()) == counts
 
 
 def test_continuous_integration_goes_on_after_a_failed_stage():
@@ -134,3 +93,9 @@ def test_continuous_integration_goes_on_after_a_failed_stage():
     ran = subprocess.run(command, capture_output=True, text=True, check=False)
     report = [line.split()[:2] for line in ran.stdout.splitlines()[-2:]]
     assert (ran.returncode, report) == (1, [["no-such-stage", "FAILED"], ["help", "passed"]])
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_each_part_is_a_target_of_make(part):
+    command = ["make", "--dry-run", part]
+    assert f"--only {part}" in subprocess.check_output(command, cwd=ROOT, text=True)

@@ -1,0 +1,1 @@
+"""A remembered pass is as good as a run."""
