@@ -91,7 +91,7 @@ class AsyncTraceFacts:
 
     async def node(self, at: int) -> Row:
         """Returns a node with its facts. ``omitted`` says in words which of them are missing."""
-        node = self._trace[at] | {"omitted": []}
+        node: Row = self._trace[at] | {"omitted": []}
         try:
             if node["kind"] == "entry":
                 node["content"] = await self._content(at)

@@ -165,7 +165,7 @@ def _response(number: int, text: str, functions: Json, read: int, written: int) 
 
 
 def _events(answer: Json) -> Iterator[str]:
-    begun = answer | {"status": "in_progress", "output": [], "usage": None}
+    begun: Json = answer | {"status": "in_progress", "output": [], "usage": None}
     events: list[tuple[str, Json]] = [("created", {"response": begun})]
     for index, item in enumerate(answer["output"]):
         at = {"output_index": index, "item_id": item["id"]}

@@ -11,3 +11,8 @@ not shown as fine or empty (`gaps`). A value does not look like another (`wordin
 Text that users wrote reaches the browser as data only: as the text of an element, or in the rows
 that the templates in `assets` print.
 """
+
+import warnings
+
+# NiceGUI passes options that FastAPI has deprecated, and a user of `mesh ui` cannot change that.
+warnings.filterwarnings("ignore", r"The `\w+_url` parameter is deprecated", module=r"nicegui\.")

@@ -162,12 +162,12 @@ class HostedAgents:
         hosted = [skill for each in self.skills.values() for skill in each]
         known = {each.name for each in hosted}
         workflows = {each.name for each in hosted if each.skill.is_workflow}
-        for name in [*self._named, *(self._recorded or ())]:
-            if isinstance(name, str) and name not in known:
-                raise ValueError(f"no agent of this mesh has a skill {name!r}")
-            if self._recorded and name in workflows and name in self._recorded:
+        for named in [*self._named, *(self._recorded or ())]:
+            if isinstance(named, str) and named not in known:
+                raise ValueError(f"no agent of this mesh has a skill {named!r}")
+            if self._recorded and named in workflows and named in self._recorded:
                 raise ValueError(
-                    f"{name} is a workflow, which cannot be recorded as a whole: in recorded=, "
+                    f"{named} is a workflow, which cannot be recorded as a whole: in recorded=, "
                     "name the functions that are its steps, and the skills that it calls"
                 )
         self.clock = clock

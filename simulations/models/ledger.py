@@ -92,7 +92,8 @@ class LedgerModel:
             del vectors[next(iter(vectors))]
 
     def _read(self, key: str) -> tuple[str, bytes | None, int]:
-        return (key, *self._entries.get(key, (None, 0)))
+        value, token = self._entries.get(key, (None, 0))
+        return key, value, token
 
     def _transact(self, action: Transact, token: int) -> Result:
         changed = tuple(

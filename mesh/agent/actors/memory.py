@@ -126,9 +126,9 @@ class Memory:
         page = partial(_Operation, "range", checked_name(name), (), type=type)
         if not wanted:
             return []
-        items: list[Any]
         first = [page(start, min(wanted, PAGE_ITEMS)), _Operation("length", name)]
-        items, length = await _apply(self._steps, first, f"read {name}")
+        head, length = await _apply(self._steps, first, f"read {name}")
+        items = list(head)
         start = max(0, length + start) if start < 0 else start
         wanted, pages = min(wanted, length - start), count_from(1)
         while len(items) < wanted:

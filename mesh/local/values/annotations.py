@@ -39,7 +39,8 @@ def wraps(function: Callable[..., Any]) -> Callable[[F], F]:
     """Like `functools.wraps`, which since 3.14 loses annotations that were assigned or changed."""
 
     def annotate(format: int) -> dict[str, Any]:
-        return inspect.get_annotations(function, **(_LAZY | {"format": format}))
+        options: dict[str, Any] = _LAZY | {"format": format}
+        return inspect.get_annotations(function, **options)
 
     def decorate(wrapper: F) -> F:
         updated: Any = functools.update_wrapper(wrapper, function)

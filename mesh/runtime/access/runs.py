@@ -363,7 +363,8 @@ async def _runs(request: Request, wanted: Row) -> Row:
                 found.append(row)
         if len(found) > limit:
             last = [found[limit - 1][name] for name in ("accepted_ns", "task")]
-            return page | {
+            return {
+                **page,
                 "tasks": found[:limit],
                 "left": 1,
                 "next": last,

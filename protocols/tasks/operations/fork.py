@@ -295,4 +295,5 @@ def _state(original: Task) -> msgspec.Raw:
         times, state, *seed = _state_decoder.decode(steps_of(original).state) or (0, NIL)
     except (msgspec.MsgspecError, RecursionError, ValueError):
         raise Refused("NoHistory", "the state that it passed to go_on cannot be read") from None
-    return msgspec.Raw(encode([times, state, *(seed or [original.id])]))
+    fields: list[object] = [times, state, *seed] if seed else [times, state, original.id]
+    return msgspec.Raw(encode(fields))

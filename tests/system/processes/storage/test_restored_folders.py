@@ -299,8 +299,8 @@ def test_a_late_put_is_not_restored_without_the_delete_that_hides_it(tmp_path, m
     monkeypatch.setattr(local_mesh, "World", partial(World, keyrings=real_keyrings))
     with TokenMesh(agents=bank.agent, seed=1) as mesh:
         mesh.client.board.put("kept", 1)
-        for number, edit in enumerate([Edit("a/b", "put", b"1"), Edit("a/b", "delete")]):
-            write = WriteBoard(99, (edit,), turn=Turn(b"client", number, True))
+        for number, each in enumerate([Edit("a/b", "put", b"1"), Edit("a/b", "delete")]):
+            write = WriteBoard(99, (each,), turn=Turn(b"client", number, True))
             assert mesh.world.peers[number].submit(write) is None
         back_up(mesh, tmp_path)
         assert mesh.world.peers[0].core.board.replica.state("a/b").puts == 1

@@ -2,6 +2,8 @@
 
 import json
 import socket
+import subprocess
+import sys
 import time
 
 import httpx
@@ -105,3 +107,8 @@ def test_certificates_outlast_a_restart(mesh):
         newest = client.ask("certificates")[0]
         assert newest["certificate"] == decision.certificate
         assert newest not in client.ask("certificates", {"known": [newest["ballot"]]})
+
+
+def test_the_page_loads_without_a_warning():
+    command = [sys.executable, "-c", "import mesh.web.app"]
+    assert subprocess.run(command, capture_output=True, text=True, check=True).stderr == ""
