@@ -42,11 +42,11 @@ class Queue:
 
 
 @pytest.fixture
-def queue(nursery, autojump_clock):
+def queue(nursery):
     return Queue(nursery)
 
 
-async def test_a_thousand_takers_look_once_a_second_together(queue):
+async def test_a_thousand_takers_look_once_a_second_together(autojump_clock, queue):
     await queue.add_takers(1000)
     queue.looks = 0
     await trio.sleep(45)
@@ -54,7 +54,7 @@ async def test_a_thousand_takers_look_once_a_second_together(queue):
 
 
 @pytest.mark.parametrize("tasks", [1, CALLED_LIMIT, 50])
-async def test_each_task_calls_one_taker_and_the_longest_wait_first(queue, tasks):
+async def test_each_task_calls_one_taker_and_the_longest_wait_first(autojump_clock, queue, tasks):
     await queue.add_takers(100)
     queue.tasks = tasks
     queue.line.announce()
@@ -62,14 +62,14 @@ async def test_each_task_calls_one_taker_and_the_longest_wait_first(queue, tasks
     assert (sorted(queue.called), queue.tasks, queue.in_vain) == (list(range(tasks)), 0, 0)
 
 
-async def test_work_is_found_although_its_announcement_is_lost(queue):
+async def test_work_is_found_although_its_announcement_is_lost(autojump_clock, queue):
     await queue.add_takers(3)
     queue.tasks = 1
     await trio.sleep(1.1)
     assert queue.called == [0]
 
 
-async def test_an_announcement_during_a_look_is_not_lost(queue):
+async def test_an_announcement_during_a_look_is_not_lost(autojump_clock, queue):
     await queue.add_takers(1)
     queue.line.announce()
     await trio.sleep(ANSWER_S / 2)
@@ -79,7 +79,7 @@ async def test_an_announcement_during_a_look_is_not_lost(queue):
     assert queue.called == [0]
 
 
-async def test_all_who_only_watch_hear_of_a_task_that_stays(queue):
+async def test_all_who_only_watch_hear_of_a_task_that_stays(autojump_clock, queue):
     await queue.add_takers(100, takes=False)
     queue.tasks = 1
     queue.line.announce()
@@ -87,7 +87,7 @@ async def test_all_who_only_watch_hear_of_a_task_that_stays(queue):
     assert len(queue.called) == 100
 
 
-async def test_the_next_looks_if_the_first_goes_away_during_its_look(queue):
+async def test_the_next_looks_if_the_first_goes_away_during_its_look(autojump_clock, queue):
     async def leave():
         with trio.move_on_after(0.2 + ANSWER_S / 2):
             await queue.line.wait(20)
@@ -101,7 +101,7 @@ async def test_the_next_looks_if_the_first_goes_away_during_its_look(queue):
     assert queue.called == [0]
 
 
-async def test_a_short_wait_has_a_look_of_its_own_unless_one_has_just_ended(queue):
+async def test_a_short_wait_has_a_look_of_its_own_unless_one_has_just_ended(autojump_clock, queue):
     await queue.add_takers(1)
     queue.tasks = 1
     assert await queue.line.wait(0)
@@ -109,7 +109,7 @@ async def test_a_short_wait_has_a_look_of_its_own_unless_one_has_just_ended(queu
     assert not await queue.line.wait(0)
 
 
-async def test_every_waiter_gets_a_refusal(queue):
+async def test_every_waiter_gets_a_refusal(autojump_clock, queue):
     async def refused():
         with pytest.raises(Refused):
             await queue.line.wait(20)
@@ -121,7 +121,7 @@ async def test_every_waiter_gets_a_refusal(queue):
                 waiters.start_soon(refused)
 
 
-async def test_a_line_is_unused_a_second_after_its_last_take(queue):
+async def test_a_line_is_unused_a_second_after_its_last_take(autojump_clock, queue):
     with queue.line.taking():
         assert not queue.line.is_unused
         queue.line.found_nothing()
