@@ -8,7 +8,6 @@ Invariants:
 
 import random
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
 from typing import Protocol
 
 import msgspec
@@ -73,13 +72,6 @@ ADOPTING_NS = 2 * MILLISECOND_NS
 """How long it takes to store a version that a member has shown."""
 CHECKPOINT_RECORDS = 400
 JOIN_CONTACTS = 3
-SCHEMAS_REMEMBERED = 1024
-
-
-@lru_cache(SCHEMAS_REMEMBERED)
-def _compiled(schema: bytes) -> Callable[[object], str | None]:
-    """All peers of all runs check the same few schemas, and a compiled one has no state."""
-    return compile_schema(schema)
 
 
 class Routers(Protocol):
@@ -239,7 +231,7 @@ class SimulatedPeer:
             self.disk.next_boot(),
             random.Random(world.rng.getrandbits(64)),
             world.entropy,
-            _compiled,
+            compile_schema,
             store,
             self.disk.board,
         )
