@@ -79,6 +79,15 @@ def test_text_of_an_unknown_kind_or_in_a_hidden_folder_is_never_dropped_in_silen
     assert "leaves out .vscode, bin, src/server.key, which" in change.warnings[1]
 
 
+def test_an_empty_file_of_an_unknown_kind_is_no_work_but_source_is_whatever_its_bytes(ignoring):
+    script = r"mkdir bin lib; touch bin/stamp lib/__init__.py; printf 'a\0' > lib/wide.ps1"
+
+    change = after(script, ignoring)
+
+    assert [it for it in change.warnings if "leaves out" in it] == []
+    assert change.files == ["lib/__init__.py", "lib/wide.ps1"]
+
+
 @pytest.mark.parametrize("script", ["echo PORT=2 >> .env", "rm .env", "cat .env"])
 def test_an_edit_of_a_copied_file_that_git_ignores_is_named(ignoring, script):
     (ignoring / ".env").write_text("HOST=a\n")
