@@ -1,10 +1,16 @@
 """Who sees a question, and who may answer it."""
 
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
 import pytest
 
 from mesh import Agent, Context
 from mesh.runtime.access import tokens
 from mesh.testing import LocalMesh
+from mesh.web.skills import Skill
+from mesh.web.turns import Turns
 from tests.behaviour.access.refusals import kind, refusal
 from tests.support.tasks.earlier_runs import runs_begin_in
 
@@ -92,6 +98,36 @@ def test_an_owner_answers_only_the_questions_for_the_caller(mesh, alice, bob, co
     assert kind(connect("bob", answers=True).answer, approval, "yes") == "UnknownQuestion"
     trusted.answer(approval, "no")
     assert [run.result() for run in runs] == ["yes", "no"]
+
+
+def test_a_chat_tells_a_customer_once_the_run_waits_for_somebody_else():
+    agent, drawn = Agent("shop"), []
+
+    @agent.workflow
+    async def refund(ctx: Context, text: str) -> str:
+        await ctx.ask("Which order?", who="caller")
+        return await ctx.ask("Pay?")
+
+    with LocalMesh(agents=agent, peers=1) as mesh:
+        ada = mesh.connect(token=mesh.client.tokens.create("ada", skills="*").token)
+
+        async def ask(verb, **arguments):
+            return ada.ask(verb, arguments)
+
+        async def skill(_):
+            return msgspec.convert(await ask("skill", skill="refund"), Skill)
+
+        chat = Turns(SimpleNamespace(ask=ask, skill=skill), drawn.extend)
+
+        def note():
+            mesh.run(1)
+            asyncio.run(chat.read())
+            return drawn[-1]["note"]
+
+        ada.submit("refund", text="My money, please.")
+        assert "somebody else" not in note()
+        ada.answer(ada.questions()[0]["id"], "Order 17")
+        assert note() == "waits for an answer from somebody else"
 
 
 @pytest.mark.parametrize("who", ["caller", ""])

@@ -97,6 +97,13 @@ def test_a_task_that_nobody_wants_is_a_dead_letter_and_a_redrive_asks_again():
         assert mesh.connect().handle(handle.id).result() == "db"
 
 
+def test_a_caller_with_a_token_is_told_why_nobody_has_bid():
+    with LocalMesh(peers=1, agents=doctor("db", only("db"))) as mesh:
+        customer = mesh.connect(token=mesh.client.tokens.create("ada", skills="*").token)
+        with pytest.raises(TaskFailed, match=r"NoBidder.*db at peer-1: abstained"):
+            customer.call("diagnose", topic="net")
+
+
 @pytest.mark.parametrize("kind", ["NoBidder", "QueueTimeout", "TooManyHops"])
 def test_the_name_of_a_handlers_own_error_is_not_taken_for_the_reason_of_a_dead_letter(kind):
     agent = Agent("shop")
