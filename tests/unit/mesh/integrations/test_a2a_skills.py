@@ -3,6 +3,8 @@
 import contextlib
 import gzip
 import threading
+from datetime import date
+from decimal import Decimal
 
 import httpx
 import pytest
@@ -69,6 +71,15 @@ def test_text_data_and_a_context_travel_both_ways(server, start, transport):
     with pytest.raises(TaskFailed, match=r"RemoteTaskFailed: .*failed: out of  stock"):
         client.call("far_fail", text="tea")
     assert (len(server.messages), server.count("CancelTask")) == (3, 0)
+
+
+def test_decimals_and_dates_are_sent_as_text_in_inputs_and_answers(start):
+    mesh = start()
+    handle = mesh.client.submit("far_ask", data={"price": Decimal("1.10")})
+    mesh.answer(question(mesh)["id"], {"due": date(2026, 3, 1)})
+    assert question(mesh)["question"] == "What else?"
+    mesh.answer(question(mesh)["id"], "enough")
+    assert handle.result() == [{"price": "1.10"}, {"due": "2026-03-01"}, "enough"]
 
 
 def test_each_key_of_an_actor_continues_the_context_that_the_server_chose(start):

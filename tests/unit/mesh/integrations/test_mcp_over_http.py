@@ -3,6 +3,8 @@
 import json
 import threading
 from contextlib import suppress
+from datetime import date, timedelta
+from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -60,7 +62,7 @@ class Server(ThreadingHTTPServer):
         self.unknown_session = (400, error("no such session"), {})
         self.pages = {None: {"tools": [TOOL]}}
         self.result = {"content": [{"type": "text", "text": "fine"}]}
-        self.refusals = {}
+        self.refusals, self.arguments = {}, None
 
     def answer(self, asked, session):
         method = asked["method"]
@@ -76,6 +78,7 @@ class Server(ThreadingHTTPServer):
             return 200, {"result": page} if page else error("bad cursor", -32602), {}
         if method == "tools/call":
             self.calls += 1
+            self.arguments = asked["params"].get("arguments")
             return 200, {"result": self.result}, {}
         return (200, {"result": {}}, {}) if "id" in asked else (202, "", {})
 
@@ -197,3 +200,11 @@ def test_a_result_is_unwrapped_only_if_it_has_no_other_keys(server):
         for sent, value in (({"result": "rows"}, "rows"), (page, page)):
             server.result = {"content": [], "structuredContent": sent}
             assert mesh.client.call("look") == value
+
+
+def test_a_tool_gets_the_plain_form_of_typed_values(server):
+    with LocalMesh(peers=1, agents=agent_of(server, idempotent=True)) as mesh:
+        mesh.client.call(
+            "look", price=Decimal("1.10"), due=date(2026, 3, 1), within=timedelta(seconds=90)
+        )
+    assert server.arguments == {"price": "1.10", "due": "2026-03-01", "within": "PT90S"}
