@@ -1,16 +1,21 @@
 """An order names what its person has seen, and applies to nothing else."""
 
+import contextlib
 import dataclasses
 
 import pytest
 from msgspec.structs import replace
 
+from mesh.cli.crew import items, machine
 from mesh.cli.crew.shown import Shown
 from mesh.crew import orders, stages
+from mesh.crew.board import ITEMS, PROGRESS, CrewBoard
 from mesh.crew.errors import CrewError
 from mesh.crew.records import Change, Item, Names, Order, Progress, Report, Snapshot
+from mesh.crew.reports import item_report
 from mesh.crew.stages import Facts, Rules, Work
 from mesh.crew.working.prompts import work_prompt
+from mesh.testing import LocalMesh
 
 ITEM = Item("a", "A", "Its text.")
 LOG, DROP = "May I add a log file?", "May I drop the customers table?"
@@ -36,11 +41,12 @@ class Desk:
     def deliver(self, *given):
         return self.know(orders=[*self.facts.orders, *given])
 
-    def work(self, ending, words="", tree="tree"):
+    def work(self, ending, words="", tree="tree", leaks=()):
         self.attempts += 1
         stages.attempted(self.progress, f"task-{self.attempts}")
         change = Change(Snapshot(["base"]), tree) if tree else None
-        stages.worked(self.progress, Work("ann", Report(ending, words), change, bool(tree)))
+        work = Work("ann", Report(ending, words), change, bool(tree), leaks=leaks)
+        stages.worked(self.progress, work)
         return self.know()
 
     def revise(self, note, by="bob", now=1.0):
@@ -140,6 +146,28 @@ def test_an_item_without_a_change_cannot_be_accepted():
     (desk := Desk()).work("blocked", LOG, tree="")
     with pytest.raises(CrewError, match=r"has no change.*tick it, close its issue or remove it"):
         desk.accept()
+
+
+@pytest.mark.parametrize(
+    ("work", "why"),
+    [({"tree": ""}, "a has no change"), ({"leaks": ["README"]}, "a removed secret in README")],
+)
+def test_an_item_that_cannot_be_accepted_is_shown_with_the_reason(
+    work, why, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    (desk := Desk()).work("blocked", LOG, **work)
+    with LocalMesh(peers=1, agents=[]) as mesh:
+        board = CrewBoard(mesh.client, Names("crew"))
+        board.put(ITEMS, [ITEM])
+        board.put(PROGRESS, [desk.progress])
+        crews = machine.Crews({"backlog": board}, None)
+        monkeypatch.setattr(machine, "opened_crews", lambda _: contextlib.nullcontext(crews))
+        monkeypatch.setattr(machine, "explained", contextlib.nullcontext)  # It mutes a logger.
+        items.show("a")
+        choices = capsys.readouterr().out.partition("Next:")[2]
+        assert (why in choices, "--accept" in choices) == (True, False)
+        assert why in item_report(board, "a")["against_accepting"]
 
 
 def test_accepting_an_edit_of_a_landed_item_settles_it_without_a_commit(desk):
