@@ -1,6 +1,18 @@
+from types import SimpleNamespace
+
 import pytest
 
+from mesh import Agent
+from mesh.crew.board import ITEMS, CrewBoard
+from mesh.crew.commits import Landings
+from mesh.crew.host import Host
+from mesh.crew.records import Item, Names, Progress
+from mesh.crew.reports import read_bill
+from mesh.crew.settings import Settings
+from mesh.crew.stages import Facts, Rules, decide
+from mesh.crew.turns import Call, Outcome, Turn, Turns
 from mesh.crew.working.prompts import answer_in
+from mesh.testing import LocalMesh
 
 
 @pytest.mark.parametrize(
@@ -41,3 +53,27 @@ def test_an_unfinished_task_comes_with_the_agents_words(text, ending, words):
 def test_a_subject_is_no_part_of_the_summary():
     answer = answer_in("**Subject:** `fix(cart): none`\n\nIt was empty.\nDONE")
     assert answer[2:] == ("fix(cart): none", "It was empty.")
+
+
+def test_the_bill_has_the_error_of_a_failed_attempt_without_its_traceback():
+    agent, names = Agent("ann"), Names("crew")
+
+    @agent.skill(name=names.skill("code"), retries=0)
+    async def code() -> None:
+        raise ConnectionError("Please log in.")
+
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        call = mesh.client.submit(names.skill("code"))
+        error = call.outcome().error
+        assert "Traceback" in mesh.client.why(call.id)["history"][0]["message"]
+        board, item, progress = CrewBoard(mesh.client, names), Item("a", "A", ""), Progress("a")
+        board.put(ITEMS, [item])
+        assert decide(progress, Facts(item, [], {}), Rules()).action == "work"
+        branch = SimpleNamespace(refresh=lambda: None, landings=Landings(None, "backlog"))
+        failed = Outcome(call.id, kind=error.kind, error=error.message)
+
+        Turns(Host(Settings(), None, branch, board, dict), None).advance(
+            SimpleNamespace(task=call.id), Turn(progress, "work", [Call("code", {})], [failed])
+        )
+
+        assert [it.error for it in read_bill(board).agents] == ["Please log in."]
