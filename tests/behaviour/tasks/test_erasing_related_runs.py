@@ -162,6 +162,13 @@ def test_a_posted_chain_is_erased_with_its_report_once_it_is_at_rest(mesh):
         chain.wait(0)
 
 
+def test_the_answer_to_a_tokens_erasure_has_an_empty_list_of_blobs(mesh):
+    token = mesh.client.tokens.create("ada", board_write=["notes/"], skills="").token
+    chain = mesh.connect(token=token).board.post({"notes/1": "quokka"})
+    chain.wait()
+    assert chain.erase()["blobs"] == []
+
+
 @pytest.mark.parametrize("with_token", [False, True])
 def test_a_chain_that_may_have_caused_other_runs_needs_a_choice(mesh, with_token, monkeypatch):
     token = mesh.client.tokens.create("ada", board_write=["batches/"], skills="").token
