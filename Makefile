@@ -72,7 +72,13 @@ protocols behaviour units peers: $(STAMP)
 
 .PHONY: test-long
 test-long: $(STAMP) ## run the third tier, the seeds that once failed, and older releases live
+	@$(MAKE) --no-print-directory -k third-tier old-seeds-and-releases
+
+.PHONY: third-tier old-seeds-and-releases
+third-tier: $(STAMP)
 	$(QUICK_TESTS) --tier=3 $(PYTEST_ARGS)
+
+old-seeds-and-releases: $(STAMP)
 	$(BIN)/python -m pytest -n $(JOBS) -m slow tests/verification/simulation tests/compatibility \
 		$(PYTEST_ARGS)
 
