@@ -34,6 +34,8 @@ class Release(NamedTuple):
 
     commit: str
     mesh_version: int = 1
+    adaptations: tuple[tuple[str, str, str], ...] = ()
+    """What it needs to run on today's dependencies: a file, a text in it, and its replacement."""
 
     @property
     def source(self):
@@ -78,10 +80,15 @@ class Release(NamedTuple):
         KEPT.mkdir(exist_ok=True)
         with open(KEPT / f"{self.commit}.lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # another worker of the tests may be at it
-            whole, paths = kept / "whole", f"{kept}\n{DEPENDENCIES}\n"
+            whole, paths = kept / "whole", f"{kept}\n{DEPENDENCIES}\n{self.adaptations}\n"
             if not whole.exists() or whole.read_text() != paths:
                 shutil.rmtree(kept, ignore_errors=True)
                 self.export(kept / "source")
+                for name, old, new in self.adaptations:
+                    file = kept / "source" / name
+                    text = file.read_text()
+                    assert old in text, (name, old)
+                    file.write_text(text.replace(old, new))
                 make_environment(kept / "environment", kept / "source", kept / "source")
                 whole.write_text(paths)
         return python
@@ -94,10 +101,17 @@ class Release(NamedTuple):
         subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive, check=True)
 
 
+_TOOLS = "mesh/integrations/openai_agents/tools.py"
+_FURTHER_ARGUMENTS = (
+    (_TOOLS, "arguments: str\n) ->", "arguments: str, **how: Any\n) ->"),
+    (_TOOLS, "arguments=arguments)", "arguments=arguments, **how)"),
+)
+"""The OpenAI Agents SDK passes these to a patched function from 0.30 on. No record has them."""
+
 FIRST = Release("08ce342")
-SECOND = Release("addc65ee")
+SECOND = Release("addc65ee", adaptations=_FURTHER_ARGUMENTS)
 """The first release with workflows, questions, schedules and budgets."""
-THIRD = Release("cc0032d2", mesh_version=8)
+THIRD = Release("cc0032d2", mesh_version=8, adaptations=_FURTHER_ARGUMENTS)
 """The first release with partitions, actors, topics, tokens, backups and archives."""
 FOURTH = Release("a242b26d", mesh_version=9)
 """The first release with reactions, quotes and chains."""
