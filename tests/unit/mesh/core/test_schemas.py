@@ -144,7 +144,7 @@ def test_plain_choices_are_checked_however_many_there_are():
 
 
 def test_a_large_pattern_is_not_matched_with_long_texts():
-    check = compile_schema(b'{"items": {"pattern": "^.{1,2000}$"}}')
+    check = compile_schema(b'{"items": {"pattern": "^(x|yz){1,2000}$"}}')
     assert check(["x" * 2_000]) is None
     assert check(["x" * 2_001]) is not None
     with pytest.raises(TooMuchWork):
