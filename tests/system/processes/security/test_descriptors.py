@@ -31,6 +31,14 @@ def idle(stack, family, address):
     return connection
 
 
+def said_to(connection):
+    connection.setblocking(False)
+    try:
+        return connection.recv(4096)
+    except BlockingIOError:
+        return b""
+
+
 def test_idle_connections_at_every_port_leave_a_peer_room_for_its_files(tmp_path):
     with (
         local_mesh(tmp_path, 1) as mesh,
@@ -47,9 +55,9 @@ def test_idle_connections_at_every_port_leave_a_peer_room_for_its_files(tmp_path
         with mesh.client() as newcomer:
             assert newcomer.call("echo", text="hi") == {"text": "hi"}
 
-        for _ in range(LIMIT):
-            last = idle(stack, socket.AF_UNIX, str(mesh.socket("peer-1")))
-        assert b"ulimit" in last.recv(4096)
+        # Not only the last: a stranger that is dropped meanwhile makes room for one of them.
+        clients = [idle(stack, socket.AF_UNIX, str(mesh.socket("peer-1"))) for _ in range(LIMIT)]
+        until(lambda: any(b"ulimit" in said_to(it) for it in clients), "one to be turned away")
         assert client.blobs.get(client.blobs.put(data := os.urandom(300_000))) == data
 
 
