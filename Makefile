@@ -119,7 +119,7 @@ lint: $(STAMP) ## check style, types and import rules
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/lint-imports --no-logo --config protocols/import-rules.toml
+	$(BIN)/lint-imports --no-logo protocols/import-rules.toml
 
 .PHONY: unasync
 unasync: $(STAMP) ## generate the synchronous modules from the async ones
