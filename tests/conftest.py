@@ -40,6 +40,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 settings.register_profile(
     "mesh",
     deadline=None,  # a busy machine is not a bug
+    derandomize=False,  # With $CI set it is the default, and the run's seed would have no effect.
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow],
 )
