@@ -59,7 +59,7 @@ test: $(STAMP) ## lint, and run the first tier of the tests
 .PHONY: first-tier
 # The tests of docs/examples are in the second tier, and out of the reach of tests/conftest.py.
 first-tier: PYTEST_WORKERS = 2
-first-tier: $(STAMP)
+first-tier: $(STAMP) .venv/.compiled
 	$(QUICK_TESTS) --tier=1 -o testpaths=tests $(PYTEST_ARGS)
 
 .PHONY: test-more
@@ -183,6 +183,10 @@ clean: ## remove .venv and everything that was generated
 	rm -rf .venv .released build dist *.egg-info .hypothesis .pytest_cache .mypy_cache .ruff_cache \
 		.import_linter_cache
 	find mesh protocols simulations tests -name __pycache__ -type d -prune -exec rm -rf {} +
+
+# In a new environment, both workers would compile the same modules. Any error shows in the tests.
+.venv/.compiled: $(STAMP)
+	@$(BIN)/python -m pytest --collect-only --tier=1 -o testpaths=tests >/dev/null 2>&1; touch $@
 
 # An interrupted installation leaves no stamp file, so the next run recreates .venv.
 $(STAMP): requirements.lock pyproject.toml .ci/venv
