@@ -14,6 +14,7 @@ from mesh.core.gate import Gate
 from protocols.auction import issuer
 from protocols.auction.supply import Grants, Supply
 from protocols.auction.urgency import Urgency
+from protocols.credentials import decode_chain
 from protocols.gossip import gossip, members
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.members import Merge, Roster
@@ -54,6 +55,13 @@ def _gate_forgets() -> Patch:
         add(self, machine, effect, True)
 
     return patch.object(Gate, "add", prompt_add)
+
+
+def _credentials_only_decoded() -> Patch:
+    """Gossip decodes the credential of each record that is admitted, so it must be well formed."""
+    return patch.object(
+        Admission, "_check_credential", lambda _, record, now: decode_chain(record.credential)
+    )
 
 
 def _lost_workers_ignored() -> Patch:
@@ -268,7 +276,7 @@ MACHINE_MUTANTS = (
     ),
     Mutant(
         "credentials are not checked",
-        lambda: patch.object(Admission, "_check_credential", nothing),
+        _credentials_only_decoded,
         ("byzantine-ghosts",),
     ),
     Mutant(
