@@ -26,7 +26,10 @@ from tests.support.remembering.passes import Passes, default_folder
 from tests.support.resuming.progress import CannotRunError
 from tests.support.resuming.recorder import read_outcomes
 
-PYTEST = ("-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "tests.support.resuming.recorder")
+PYTEST = (
+    "-m", "pytest", "-q", "--continue-on-collection-errors",
+    "-p", "no:cacheprovider", "-p", "tests.support.resuming.recorder",
+)  # fmt: skip
 OPTIONS_FROM = "tests/conftest.py"
 """Pytest finds this by itself only for the areas below it."""
 
