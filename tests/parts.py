@@ -30,7 +30,7 @@ PARTS = {
     "units": Part(("tests/unit/mesh",), 1200),
     "peers": Part(("docs/examples", "tests/compatibility", "tests/system"), 1100),
 }
-FIRST_TIER_BUDGET_S = 260
+FIRST_TIER_BUDGET_S = 220
 
 
 def is_below(path, folder):
