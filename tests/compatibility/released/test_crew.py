@@ -13,7 +13,7 @@ import pytest
 from mesh.storage.version_file import read_version
 from protocols.versions import NEWEST_VERSION
 from tests.support.crews.project import MESH, NO_BUGS, Project, until
-from tests.support.releases.release import EIGHTH, NINTH, since
+from tests.support.releases.release import EIGHTH, NINTH, TENTH, since
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 USD, RESERVE = 0.5, 2
@@ -82,7 +82,8 @@ def await_end(peer):
 @pytest.mark.parametrize(("release", "backlog", "is_peer_killed"), CASES)
 def test_nothing_lands_twice_or_is_paid_for_twice(release, backlog, is_peer_killed, tmp_path):
     landed, protected, tested, working, _ = ids = backlog.ids
-    name = Path(backlog.file).stem
+    is_named_by_path = backlog.file == PLAN and release in since(TENTH)
+    name = "specs-001-billing-tasks" if is_named_by_path else Path(backlog.file).stem
     branch = f"crew/{name}"
     script = f"""cat > /dev/null; echo "$MESH_ITEM" >> "$MESH_ITEM.txt"
         [ "$MESH_ITEM" != {protected} ] || touch crew.toml
