@@ -70,7 +70,7 @@ FRESH = (
 """The tests of starts, imports and upgrades, and measurements."""
 READ_AT_START = (
     "PYTHON", "_PYTHON", "LD_", "LC_", "LANG", "TZ", "HOME", "MALLOC_", "GLIBC_", "OPENSSL_",
-    "CRYPTOGRAPHY_", "COVERAGE_", "SETUPTOOLS_", "MSGPACK_", "PYZMQ_", "TYPER_", "_TYPER_",
+    "CRYPTOGRAPHY_", "SETUPTOOLS_", "MSGPACK_", "PYZMQ_", "TYPER_", "_TYPER_",
     "FORCE_COLOR", "NO_COLOR",
 )  # fmt: skip
 """The prefixes of the variables that the interpreter or a server's imports read."""
